@@ -5,6 +5,7 @@ mod backup;
 mod ca;
 mod catalog;
 mod conn;
+mod deploy;
 mod drill;
 mod entry;
 mod host;
@@ -13,6 +14,7 @@ mod import;
 mod init;
 mod logs;
 mod net;
+mod operator;
 mod platform;
 mod recover;
 #[cfg(test)]
@@ -35,6 +37,7 @@ pub use backup::BackupCommand;
 pub use ca::CaCommand;
 pub use catalog::CatalogCommand;
 pub use conn::{ConnArgs, ConnFormat, LoginArgs, TunnelArgs};
+pub use deploy::{DeployArgs, RollbackArgs, SpecCommand, WaitFor};
 pub use drill::{DrillArgs, DrillCommand, ReportFiles};
 pub use entry::EntryCommand;
 pub use host::{HostCommand, MaintenanceArgs, RebootArgs};
@@ -43,6 +46,7 @@ pub use import::{ComposeArgs, ImportCommand, RdbArgs};
 pub use init::{InitArgs, Part, Profile};
 pub use logs::LogsArgs;
 pub use net::NetCommand;
+pub use operator::{OperatorCommand, OperatorRole};
 pub use platform::{AddArgs, CreateArgs, PlatformCommand, SetupArgs, SshArgs, UpgradeArgs};
 pub use recover::RecoverArgs;
 pub use restore::{DataCommand, RestoreArgs};
@@ -65,6 +69,8 @@ Define
   catalog      List or describe the programs that a spec can name as a kind
   plan         Show what a spec would change, without changing anything
   apply        Apply a spec and wait until all services are healthy
+  deploy       Build apps and roll them out
+  spec         Print the spec in force, or its drift from the last applied file
 
 Inspect
   status       Show the health of the platform or of one service
@@ -190,6 +196,14 @@ pub enum Command {
     },
     /// Apply a spec and wait until all services are healthy
     Apply(ApplyArgs),
+    /// Build apps and roll them out
+    ///
+    /// Sends the layers that hosts lack, runs the migrations, and replaces the members one at a time. If an app fails, all
+    /// return to their previous images, and the command exits with code 4.
+    Deploy(DeployArgs),
+    /// Print the spec in force, or its drift from the last applied file
+    #[command(subcommand)]
+    Spec(SpecCommand),
     /// Show the health of the platform or of one service
     Status {
         /// Only this service, in detail
@@ -368,9 +382,12 @@ pub struct ApplyArgs {
     /// How much of the file is applied
     #[command(flatten)]
     pub scope: ScopeArgs,
-    /// Do not build Muster's own images where no host has them
+    /// Do not build Muster's own images, or the first image of an app
     #[arg(long)]
     pub no_build: bool,
+    /// The services to wait for
+    #[arg(long, value_enum, default_value = "all", conflicts_with = "detach")]
+    pub wait: WaitFor,
     /// Return without waiting for the services
     #[arg(long)]
     pub detach: bool,
@@ -427,54 +444,6 @@ pub struct WaitArgs {
     /// Return without waiting for the result
     #[arg(long)]
     pub detach: bool,
-}
-
-/// Who may do what.
-#[derive(Debug, Subcommand)]
-pub enum OperatorCommand {
-    /// List operators and their keys
-    Ls,
-    /// Issue a certificate with its key, as a context file for that person
-    #[command(after_help = "\
-Examples:
-  muster operator add ada --role viewer --out ada.context.json
-
-The file holds the private key: hand it over safely. There: muster context import ada.context.json")]
-    Add {
-        /// The operator's name
-        name: Name,
-        /// `viewer` is read-only; `operator` also operates services and runs drills that affect no entire host; `admin` may do everything
-        #[arg(long, value_enum)]
-        role: OperatorRole,
-        /// Where the context file goes; it must not exist yet
-        #[arg(long, value_name = "FILE")]
-        out: std::path::PathBuf,
-    },
-    /// Revoke all keys of an operator; open connections end within 2 s
-    Revoke {
-        /// The operator's name
-        name: Name,
-        /// Reason, for the audit log
-        #[arg(
-            long = "reason",
-            alias = "why",
-            default_value = "",
-            hide_default_value = true,
-            value_name = "TEXT"
-        )]
-        why: String,
-    },
-}
-
-/// What a person may do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum OperatorRole {
-    /// Read-only
-    Viewer,
-    /// Operates services
-    Operator,
-    /// Full access
-    Admin,
 }
 
 /// `snapshot ...`

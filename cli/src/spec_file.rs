@@ -44,6 +44,14 @@ impl SpecFile {
     /// # Errors
     /// It cannot be read, is too large or not UTF-8, or a variable is not set.
     pub fn read(path: &str, paint: Paint) -> Result<Self> {
+        Self::read_with(path, paint, |variable| std::env::var(variable).ok())
+    }
+
+    /// Like [`Self::read`], with these variables.
+    ///
+    /// # Errors
+    /// As for [`Self::read`].
+    pub fn read_with(path: &str, paint: Paint, lookup: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let (name, bytes) = if path == "-" {
             ("standard input", bounded(std::io::stdin().lock()).context("reading standard input")?)
         } else {
@@ -56,7 +64,7 @@ impl SpecFile {
             return Err(Failure::new(Exit::Error, message).hint(hint).into());
         }
         let text = String::from_utf8(bytes).with_context(|| format!("{name} is not UTF-8 text"))?;
-        let lookup = |variable: &str| std::env::var(variable).ok();
+
         Self::fill(name, text, lookup).map_err(|(text, wrong)| {
             // Setting the variables of a Compose file would only lead to the next error.
             let wrong = muster_spec::foreign_file(&text).map_or(wrong, |foreign| vec![foreign]);

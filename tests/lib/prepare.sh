@@ -61,9 +61,9 @@ need_rust() {
 build_programs() { (cd "$CLONE" && cargo build --release --quiet --workspace --bins); }
 
 # Optimised as for hosts, which takes ten minutes more: for what is measured, and for many seeds.
-build_dist() { (cd "$CLONE" && cargo build --profile dist --quiet -p muster-sim -p muster-agent -p muster-coordinator --bins); }
+build_dist() { (cd "$CLONE" && cargo build --profile dist --quiet -p muster-sim -p muster-cli -p muster-agent -p muster-coordinator --bins); }
 
-# From here on agents and coordinators are those that hosts get, beside the tools of the one build.
+# From here on agents, coordinators and the CLI are those of the package, beside the tools of the one build.
 build_as_shipped() {
   build_programs
   build_dist
@@ -71,7 +71,7 @@ build_as_shipped() {
   rm -rf "$MUSTER_BIN_DIR"
   mkdir "$MUSTER_BIN_DIR"
   find "$CARGO_TARGET_DIR/release" -maxdepth 1 -type f -executable -exec cp -lt "$MUSTER_BIN_DIR" {} +
-  cp -lf "$CARGO_TARGET_DIR"/dist/muster-{agent,coordinator} "$MUSTER_BIN_DIR"
+  cp -lf "$CARGO_TARGET_DIR"/dist/muster{,-agent,-coordinator} "$MUSTER_BIN_DIR"
 }
 
 # build_commit REVISION: puts that commit's binaries into the cache, and prints their directory.

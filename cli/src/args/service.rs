@@ -109,13 +109,15 @@ Examples:
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Roll a service back to its previous revision
-    Rollback {
+    /// List a service's revisions: when and by whom they were created, and whether they served
+    History {
         /// The service
         service: Name,
-        #[command(flatten)]
-        wait: WaitArgs,
     },
+    /// Roll a service back to an earlier revision
+    ///
+    /// Shows the difference first. Access restrictions stay, and migrations are not reverted.
+    Rollback(super::RollbackArgs),
     /// Copy the objects of an s3 service to another one, such as a larger layout
     ///
     /// TARGET needs `copy_from: SOURCE` in its spec. Each run checks both services, copies what is new or changed, verifies

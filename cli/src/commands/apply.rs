@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 use super::plan::{fetch, judge, refused, require_phases};
 use super::secret::declared::require_set;
 use crate::app::App;
-use crate::args::ApplyArgs;
+use crate::args::{ApplyArgs, WaitFor};
 use crate::ask::{Care, confirm};
 use crate::client::{Client, PATIENCE};
 use crate::exit::{self, Exit, Failure};
@@ -33,7 +33,7 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
     }
     let file = manifests::read_spec(&args.file, &args.scope, console.err_paint)?;
     let (client, trace) = (app.client()?, ApplyTrace::begin());
-    let (plan, images) = trace.step("plan", fetch(&client, console, &file)).await?;
+    let (plan, mut images) = trace.step("plan", fetch(&client, console, &file)).await?;
     require_phases(&args.scope, &plan)?;
     if !console.is_json() {
         // Nobody has to read it: --at or --yes has agreed to it, or a question follows.
@@ -46,6 +46,8 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
         confirm(console, app.globals.yes, Care::Disruptive, "Apply this plan?", "pass --at INDEX or --yes")?;
     }
     if !args.no_build {
+        let first = super::deploy::first::build(&client, console, &file, &args.file, &mut images);
+        Box::pin(first).await.context("nothing was applied")?;
         let build = build::for_apply(&client, console, &images);
         trace.step("build images", build).await.context("nothing was applied")?;
     }
@@ -54,6 +56,11 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
     let (applied, mut plan) =
         apply(app, &client, &file, args.at.unwrap_or(plan.index), &images, &trace).await?;
     plan.changes.extend(images.changes);
+    if let Some(affected) = &mut plan.affected {
+        affected.extend(images.pins.into_keys());
+        affected.sort();
+        affected.dedup();
+    }
     let reached = if args.detach {
         Ok(None)
     } else {
@@ -66,7 +73,7 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
     };
     // It is applied, reached or not.
     trace.report(&client, applied, reached.as_ref().err()).await;
-    let told = report(app, &plan, applied, &reached, trace.id());
+    let told = report(app, args.wait, &plan, applied, &reached, trace.id());
     reached?;
     told.map(|()| Exit::Ok)
 }
@@ -151,6 +158,9 @@ async fn reach(
     let timeout = Duration::from_millis(args.timeout.0.0);
     let mut services = services(client, file, args.scope.phase.is_none()).await?;
     services.extend(plan.companions.iter().cloned());
+    if let Some(affected) = plan.affected.as_ref().filter(|_| args.wait == WaitFor::Changed) {
+        services.retain(|name| affected.contains(name));
+    }
     let view = wait::settled(client, &app.console, &services, before, applied, timeout).await?;
     // No other service waits for the backup secrets, so they are reported last.
     let backups = view.services.iter().filter(|one| wait::is_backup(one) && one.owner.is_none());
@@ -174,6 +184,7 @@ async fn services(client: &Client, file: &SpecFile, is_whole: bool) -> Result<BT
 
 fn report(
     app: &App,
+    wait: WaitFor,
     plan: &PlanView,
     applied: LogIndex,
     reached: &Result<Option<PlatformView>>,
@@ -194,6 +205,9 @@ fn report(
         console.say(format!("Trace ID: {trace}"))?;
     }
     match view {
+        Some(_) if wait == WaitFor::Changed => {
+            console.say(format!("Applied at index {applied}. The changed services are healthy."))
+        }
         Some(view) => console.say(format!(
             "Applied at index {applied}. All services are healthy{}.\n\n{}",
             if wait::unready_backups(view).next().is_some() {

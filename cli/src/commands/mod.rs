@@ -9,6 +9,7 @@ mod conn;
 mod context;
 pub(crate) mod coordinator;
 mod data;
+mod deploy;
 mod drill;
 mod entry;
 mod events;
@@ -37,6 +38,7 @@ mod restore;
 mod secret;
 mod service;
 mod snapshot;
+mod spec;
 mod status;
 mod token;
 mod tunnel;
@@ -79,6 +81,8 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Catalog(command) => catalog::run(app, command),
         Command::Plan { file, scope } => plan::run(app, &file, &scope).await,
         Command::Apply(args) => Box::pin(apply::run(app, &args)).await,
+        Command::Deploy(args) => Box::pin(deploy::run(app, &args)).await,
+        Command::Spec(command) => spec::run(app, command).await,
         Command::Status { service, watch } => status::run(app, service.as_ref(), watch).await,
         Command::Ps { service } => status::ps(app, service.as_ref()).await,
         Command::Logs(args) => logs::run(app, &args).await,

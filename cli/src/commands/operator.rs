@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use muster_model::ids::Name;
+use muster_model::spec::Span;
 use muster_model::view::OperatorView;
 use muster_proto::control::{IssueOperatorRequest, OperatorsRequest, RevokeRequest};
 use muster_runtime::context::Context;
@@ -21,7 +22,9 @@ use crate::output::{Table, Tone, clean};
 pub async fn run(app: &App, command: OperatorCommand) -> Result<Exit> {
     match command {
         OperatorCommand::Ls => list(app).await,
-        OperatorCommand::Add { name, role, out } => add(app, &name, role, &out).await,
+        OperatorCommand::Add { name, role, services, expires, out } => {
+            add(app, &name, role, &services, expires, &out).await
+        }
         OperatorCommand::Revoke { name, why } => {
             let question = format!(
                 "Revoke {name}? All certificates of this operator become invalid within 2 s. This cannot be undone."
@@ -46,6 +49,13 @@ async fn list(app: &App) -> Result<Exit> {
     for one in all {
         let (tone, state) = match &one.revoked {
             Some(why) => (Tone::Bad, format!("revoked: {}", clean(why))),
+            None if let Some(grant) = &one.grant => {
+                let apps = Vec::from_iter(grant.services.iter().map(Name::as_str)).join(", ");
+                (
+                    if grant.expires.0 <= now { Tone::Bad } else { Tone::Plain },
+                    format!("for {apps} until {}", utc(grant.expires)),
+                )
+            }
             None if one.expires.0 <= now => {
                 (Tone::Dim, format!("expired {}; renewed at its next use", utc(one.expires)))
             }
@@ -57,7 +67,18 @@ async fn list(app: &App) -> Result<Exit> {
     Ok(Exit::Ok)
 }
 
-async fn add(app: &App, name: &Name, role: OperatorRole, out: &Path) -> Result<Exit> {
+async fn add(
+    app: &App,
+    name: &Name,
+    role: OperatorRole,
+    services: &[Name],
+    expires: Option<Span>,
+    out: &Path,
+) -> Result<Exit> {
+    // An older coordinator would ignore the limit.
+    if !services.is_empty() && !matches!(role, OperatorRole::Deployer) {
+        return Err(Failure::new(Exit::Usage, "--services needs --role deployer").into());
+    }
     if out.exists() {
         let message = format!("{} already exists", out.display());
         return Err(Failure::new(Exit::Error, message).hint("choose another file with --out").into());
@@ -68,12 +89,15 @@ async fn add(app: &App, name: &Name, role: OperatorRole, out: &Path) -> Result<E
         OperatorRole::Viewer => "viewer",
         OperatorRole::Operator => "operator",
         OperatorRole::Admin => "admin",
+        OperatorRole::Deployer => "deployer",
     };
     let request = IssueOperatorRequest {
         caller: client.caller(),
         csr_pem: key.csr(name)?,
         role: role.to_owned(),
         name: name.to_string(),
+        services: services.iter().map(ToString::to_string).collect(),
+        life_seconds: expires.map_or(0, |span| (span.0.0 / 1000).max(1)),
     };
     let issued =
         client.call(PATIENCE, async |mut control| control.issue_operator(request.clone()).await).await?;

@@ -2,6 +2,7 @@
 
 mod copy;
 mod job;
+pub mod revisions;
 mod start;
 mod upgrade;
 
@@ -94,10 +95,8 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
             let image = image.filter(|image| !image.is_empty()).map(Parameter::Image);
             (question, op::request("update", service.as_str(), String::new(), image), wait)
         }
-        ServiceCommand::Rollback { service, wait } => {
-            let question = format!("Roll {service} back to its previous revision?");
-            (question, op::request("rollback", service.as_str(), String::new(), None), wait)
-        }
+        ServiceCommand::History { service } => return revisions::history(app, &service).await,
+        ServiceCommand::Rollback(args) => return revisions::roll_back(app, &args).await,
     };
     app.agree(Care::Disruptive, &question)?;
     let client = app.client()?;

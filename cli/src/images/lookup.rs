@@ -2,6 +2,7 @@
 
 use muster_model::image::pin::{ImageProblem, ProblemCode};
 use muster_model::image::query::ImagePlan;
+use muster_model::spec::{FIRST_TAG, deployed_app, deployed_image};
 use muster_model::view::PlanView;
 use muster_proto::control::PlanImagesRequest;
 use tonic::{Code, Status};
@@ -53,6 +54,14 @@ pub fn merge(plan: &mut PlanView, images: &ImagePlan) {
             Some(_) => {
                 plan.placement.push(format!("image {image}: no host has it yet; `muster apply` builds it"));
             }
+            None if let Some(app) = deployed_app(image) => match *image == deployed_image(&app, FIRST_TAG) {
+                true => plan
+                    .placement
+                    .push(format!("{app}: `muster apply` builds its first image with this machine's Docker")),
+                false => {
+                    plan.warnings.push(format!("{app}: no host has its image; run `muster deploy {app}`"))
+                }
+            },
             None => plan.warnings.push(format!("image {image}: {problem}")),
         }
     }

@@ -19,6 +19,7 @@ use std::str::FromStr;
 use muster_model::ids::Name;
 
 pub use model::{Secret, SecretSource};
+pub use print::yaml_of;
 pub use report::{Error, Level, Note};
 
 /// What to import, and how.

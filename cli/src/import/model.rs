@@ -294,6 +294,7 @@ impl Route {
 
 #[derive(Debug, Clone, Default)]
 pub struct App {
+    pub build: Option<Setting>,
     pub name: String,
     /// Of its Compose service.
     pub origin: Origin,

@@ -17,7 +17,7 @@ pub(crate) mod sample;
 
 pub use explain::{explanation, losses};
 pub use operations::{operation_name, operation_title, operation_word, operations};
-pub use plan::plan;
+pub use plan::{changes, plan};
 pub use platform::{hosts, platform};
 pub use service::{members, service};
 

@@ -8,10 +8,7 @@ use crate::output::{Paint, Tone, clean};
 /// The page, without refusals: they are the error that follows.
 #[must_use]
 pub fn plan(view: &PlanView, paint: Paint) -> String {
-    let mut text = String::new();
-    for change in &view.changes {
-        text.push_str(&line(change, paint));
-    }
+    let mut text = changes(&view.changes, paint);
     if view.changes.is_empty() {
         text.push_str("No changes: the platform already matches this spec.\n");
     } else {
@@ -34,6 +31,12 @@ pub fn plan(view: &PlanView, paint: Paint) -> String {
         view.warnings.iter().map(|line| paint.tone(Tone::Warn, &clean(line))),
     );
     text
+}
+
+/// One line for each change.
+#[must_use]
+pub fn changes(all: &[ChangeView], paint: Paint) -> String {
+    all.iter().map(|change| line(change, paint)).collect()
 }
 
 fn line(change: &ChangeView, paint: Paint) -> String {

@@ -4,6 +4,7 @@
 //! kind touches no file here. Reading YAML, with line and column, is `muster-spec`'s work.
 
 mod backup;
+mod build;
 mod drill_schedule;
 mod repository;
 mod route;
@@ -13,6 +14,7 @@ mod sized_for;
 mod units;
 
 pub use backup::*;
+pub use build::*;
 pub use drill_schedule::ScheduledDrill;
 pub use repository::*;
 pub use route::*;

@@ -15,12 +15,14 @@ pub use kept::*;
 mod major_upgrade;
 mod per_host;
 mod plan_section;
+mod revision;
 mod secret;
 mod standby;
 
 pub use major_upgrade::*;
 pub use per_host::*;
 pub use plan_section::*;
+pub use revision::*;
 pub use secret::*;
 pub use standby::*;
 
@@ -410,6 +412,9 @@ pub struct PlanView {
     /// The services that manifests add to those of the file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub companions: Vec<Name>,
+    /// The services that get a new revision or new containers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub affected: Option<Vec<Name>>,
 }
 
 /// One line of a plan.
@@ -579,6 +584,9 @@ pub struct OperatorView {
     pub expires: Timestamp,
     /// Why the key was revoked, once it was.
     pub revoked: Option<String>,
+    /// The limits of a deployer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grant: Option<Grant>,
 }
 
 /// The CAs that are trusted, and how far a rotation is.

@@ -280,7 +280,7 @@ fn ca_params(platform: &Name, now_ms: u64) -> Result<CertificateParams, CaError>
 fn usages(role: Role) -> Vec<ExtendedKeyUsagePurpose> {
     match role {
         Role::Coordinator => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
-        Role::Agent | Role::Admin | Role::Operator | Role::Viewer => {
+        Role::Agent | Role::Admin | Role::Operator | Role::Viewer | Role::Deployer => {
             vec![ExtendedKeyUsagePurpose::ClientAuth]
         }
     }

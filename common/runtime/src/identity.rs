@@ -22,11 +22,20 @@ pub enum Role {
     Operator,
     /// A person who may look.
     Viewer,
+    /// A CI system that may deploy the apps of its grant.
+    Deployer,
 }
 
 impl Role {
     /// All roles, for tests of every cell.
-    pub const ALL: [Self; 5] = [Self::Coordinator, Self::Agent, Self::Admin, Self::Operator, Self::Viewer];
+    pub const ALL: [Self; 6] =
+        [Self::Coordinator, Self::Agent, Self::Admin, Self::Operator, Self::Viewer, Self::Deployer];
+
+    /// Whether it is the role of a context file.
+    #[must_use]
+    pub const fn is_client(self) -> bool {
+        !matches!(self, Self::Coordinator | Self::Agent)
+    }
 
     /// The word in the URI.
     #[must_use]
@@ -37,6 +46,7 @@ impl Role {
             Self::Admin => "admin",
             Self::Operator => "operator",
             Self::Viewer => "viewer",
+            Self::Deployer => "deployer",
         }
     }
 }
@@ -71,7 +81,7 @@ pub enum IdentityError {
     #[error("`{0}` is not of the form muster://platform/role/id")]
     Form(String),
     /// The role does not exist.
-    #[error("`{0}` is not a role: coordinator, agent, admin, operator or viewer")]
+    #[error("`{0}` is not a role: coordinator, agent, admin, operator, viewer or deployer")]
     Role(String),
     /// A part is not a name.
     #[error(transparent)]

@@ -69,7 +69,7 @@ const EXPLAINED: &[(&str, &str, &str)] = &[
         "kind",
         "use `routes` to receive HTTP requests, and `place.labels` to select hosts",
     ),
-    ("build", "kind", "build the image first, and name it in `image`; see `muster image push`"),
+    ("build", "kind", "only an `app` has `build`; build the image first, and name it in `image`"),
     (
         "pull_policy imagePullPolicy",
         "kind",

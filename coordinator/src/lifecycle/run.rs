@@ -300,7 +300,7 @@ async fn serve(parts: &Parts, listen: SocketAddr) -> Result<()> {
         replica: parts.replica.clone(),
         proposer: parts.proposer.clone(),
         authority: parts.authority.clone(),
-        audit: refusals,
+        audit: Arc::clone(&refusals) as Arc<dyn Audit>,
         run: parts.run.clone(),
         clock: Arc::clone(&parts.steady),
     };
@@ -316,7 +316,7 @@ async fn serve(parts: &Parts, listen: SocketAddr) -> Result<()> {
         tasks: parts.tasks.clone(),
         parts: parts.clone(),
     };
-    let control = ControlServer::new(Controls::new(parts.clone()));
+    let control = ControlServer::new(Controls::new(parts.clone(), refusals));
     let routes = Routes::new(parts.consensus.raft_service())
         .add_service(IdentityServer::new(identities).max_decoding_message_size(IDENTITY_MAX))
         .add_service(AgentsServer::new(agents).max_decoding_message_size(MESSAGE_MAX))

@@ -179,6 +179,28 @@ impl Authority {
         Ok(given)
     }
 
+    /// Signs the recent successor of a client's certificate again, if there is one. Each CI job starts from the same stored
+    /// context, and would otherwise add a certificate to the state.
+    #[must_use]
+    pub fn reissue(&self, csr_pem: &str, old: &PeerCertificate) -> Option<Result<Given>> {
+        let (state, life, subject) = (self.replica.state(), certificate_life(), old.identity.uri());
+        let of_key = state
+            .certificates
+            .iter()
+            .filter(|(_, row)| row.key_digest == old.key.as_str() && row.subject == subject);
+        let (serial, row) =
+            of_key.filter(|(serial, _)| **serial != old.serial).max_by_key(|(_, row)| row.expires)?;
+        let began = row.expires.0.saturating_sub(Millis::from(life).0);
+        let is_recent =
+            self.clock.now_ms().checked_sub(began).is_some_and(|age| age < Millis::from(life / 3).0);
+        let is_successor = old.identity.role.is_client() && row.expires.0 / 1000 >= old.not_after;
+        let serial = hex::FromHex::from_hex(serial).ok().filter(|_| is_recent && is_successor)?;
+        let issued = self
+            .ca(&state)
+            .and_then(|ca| Ok(ca.issue_numbered(csr_pem, &old.identity, life, began, serial)?));
+        Some(issued.map(|issued| given(&state, issued, self.trusted(&state))))
+    }
+
     /// Signs a certificate that is the same for all repetitions of a call: it has the call's own serial and, if `expires`
     /// tells when the first one ends, the same life. Does not record it.
     ///

@@ -7,6 +7,9 @@ const COORDINATORS: Rule = Rule::roles(&[Role::Coordinator]).even_expired_if_pin
 const AGENTS: Rule = Rule::roles(&[Role::Agent]);
 const READERS: Rule = Rule::roles(&[Role::Viewer, Role::Operator, Role::Admin]);
 const OPERATORS: Rule = Rule::roles(&[Role::Operator, Role::Admin]);
+/// A method with one of these two rules must check the caller's `Permit`.
+const READERS_AND_DEPLOYERS: Rule = Rule::roles(&[Role::Viewer, Role::Deployer, Role::Operator, Role::Admin]);
+const DEPLOYERS: Rule = Rule::roles(&[Role::Deployer, Role::Operator, Role::Admin]);
 const ADMINS: Rule = Rule::roles(&[Role::Admin]);
 const HOLDERS: Rule = Rule::roles(&Role::ALL).even_expired();
 
@@ -23,20 +26,20 @@ pub const ROWS: &[(&str, Rule)] = &[
     ("/muster.agents.v1.Agents/Tunnel", AGENTS),
     ("/muster.agents.v1.Agents/Metrics", AGENTS),
     ("/muster.agents.v1.Agents/Collect", AGENTS),
-    ("/muster.control.v1.Control/Status", READERS),
+    ("/muster.control.v1.Control/Status", READERS_AND_DEPLOYERS),
     ("/muster.control.v1.Control/Plan", READERS),
     ("/muster.control.v1.Control/Apply", ADMINS),
     ("/muster.control.v1.Control/Events", READERS),
-    ("/muster.control.v1.Control/Logs", OPERATORS),
+    ("/muster.control.v1.Control/Logs", DEPLOYERS),
     ("/muster.control.v1.Control/Exec", OPERATORS),
     ("/muster.control.v1.Control/Tunnel", OPERATORS),
     ("/muster.control.v1.Control/SetScheduling", OPERATORS),
     ("/muster.control.v1.Control/RemoveHost", ADMINS),
-    ("/muster.control.v1.Control/StartOperation", OPERATORS),
+    ("/muster.control.v1.Control/StartOperation", DEPLOYERS),
     ("/muster.control.v1.Control/RequestBackup", OPERATORS),
     ("/muster.control.v1.Control/SteerOperation", OPERATORS),
-    ("/muster.control.v1.Control/Operation", READERS),
-    ("/muster.control.v1.Control/Operations", READERS),
+    ("/muster.control.v1.Control/Operation", READERS_AND_DEPLOYERS),
+    ("/muster.control.v1.Control/Operations", READERS_AND_DEPLOYERS),
     ("/muster.control.v1.Control/RemoveService", ADMINS),
     ("/muster.control.v1.Control/Restore", ADMINS),
     ("/muster.control.v1.Control/KeptData", OPERATORS),
@@ -62,14 +65,19 @@ pub const ROWS: &[(&str, Rule)] = &[
     ("/muster.control.v1.Control/SettleHost", ADMINS),
     ("/muster.control.v1.Control/AdoptService", ADMINS),
     ("/muster.control.v1.Control/ReleaseBrake", ADMINS),
-    ("/muster.control.v1.Control/BeginImage", ADMINS),
-    ("/muster.control.v1.Control/SendImage", ADMINS),
-    ("/muster.control.v1.Control/ImagePush", ADMINS),
+    ("/muster.control.v1.Control/BeginImage", DEPLOYERS),
+    ("/muster.control.v1.Control/SendImage", DEPLOYERS),
+    ("/muster.control.v1.Control/ImagePush", DEPLOYERS),
     ("/muster.control.v1.Control/Images", READERS),
     ("/muster.control.v1.Control/PlanImages", READERS),
     ("/muster.control.v1.Control/ApplyPinned", ADMINS),
     ("/muster.control.v1.Control/ReportApply", ADMINS),
     ("/muster.control.v1.Control/UpdateImage", OPERATORS),
+    ("/muster.control.v1.Control/Deploy", DEPLOYERS),
+    ("/muster.control.v1.Control/History", READERS_AND_DEPLOYERS),
+    ("/muster.control.v1.Control/PlanRollback", DEPLOYERS),
+    ("/muster.control.v1.Control/Rollback", DEPLOYERS),
+    ("/muster.control.v1.Control/LiveSpec", ADMINS),
     ("/muster.control.v1.Control/PlanUpgrade", ADMINS),
     ("/muster.control.v1.Control/UpgradeService", ADMINS),
     ("/muster.control.v1.Control/RegistryLogin", ADMINS),

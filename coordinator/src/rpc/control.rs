@@ -12,12 +12,15 @@ mod host_access;
 mod images;
 mod import;
 mod jobs;
+mod keys;
 mod major_upgrade;
 mod net;
+mod permit;
 mod pins;
 mod registries;
 mod requested;
 mod restore;
+mod revisions;
 mod secrets;
 mod stored_logs;
 mod streams;
@@ -44,6 +47,7 @@ use muster_model::view::{CoordinatorView, Diagnostic, PlanView};
 use muster_proto::control as pb;
 use muster_proto::control::control_server::Control;
 use muster_runtime::access;
+use muster_runtime::audit::Audit;
 use muster_runtime::rpc::SPEC_MAX;
 use muster_runtime::simulated;
 use muster_spec::Parsed;
@@ -73,13 +77,14 @@ pub struct Controls {
     parts: Parts,
     /// Held while a spec is judged: one that is as large as it may be takes a processor for a while, and memory.
     judging: Mutex<()>,
+    audit: Arc<dyn Audit>,
 }
 
 impl Controls {
     /// With these parts.
     #[must_use]
-    pub const fn new(parts: Parts) -> Self {
-        Self { parts, judging: Mutex::const_new(()) }
+    pub const fn new(parts: Parts, audit: Arc<dyn Audit>) -> Self {
+        Self { parts, audit, judging: Mutex::const_new(()) }
     }
 
     /// The state with everything that was acknowledged before the call.
@@ -218,10 +223,12 @@ impl Control for Controls {
     type SaveSnapshotStream = Snapshot;
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::View>, Status> {
+        let permit = self.permit(&request).await?;
         let (client, only) = (Client::of(&request), request.into_inner().service);
         let state = self.read().await?;
         let mut platform = view::platform(&state, &self.local(&state))
             .ok_or_else(|| Status::unavailable("the platform is not ready"))?;
+        permit.narrow(&mut platform);
         if !only.is_empty() {
             let only = name("service", &only)?;
             platform.services.retain(|s| s.name == only || s.owner.as_ref() == Some(&only));
@@ -280,6 +287,31 @@ impl Control for Controls {
         self.update_to_image(actor, request.into_inner()).await
     }
 
+    async fn deploy(&self, request: Request<pb::DeployRequest>) -> Result<Response<pb::Changed>, Status> {
+        self.deploy_images(request).await
+    }
+
+    async fn history(&self, request: Request<pb::HistoryRequest>) -> Result<Response<pb::View>, Status> {
+        self.revisions(request).await
+    }
+
+    async fn plan_rollback(
+        &self,
+        request: Request<pb::RollbackRequest>,
+    ) -> Result<Response<pb::View>, Status> {
+        self.preview_rollback(request).await
+    }
+
+    async fn rollback(&self, request: Request<pb::RollbackRequest>) -> Result<Response<pb::Started>, Status> {
+        self.roll_back(request).await
+    }
+
+    async fn live_spec(&self, _: Request<pb::LiveSpecRequest>) -> Result<Response<pb::View>, Status> {
+        let (state, _turn) = (self.read().await?, self.judging.lock().await);
+        let spec = simulated::in_place(|| muster_core::query::live_spec::view(&state));
+        Ok(view(&spec.ok_or_else(|| Status::unavailable("the platform is not ready"))?))
+    }
+
     async fn plan_upgrade(
         &self,
         request: Request<pb::UpgradeServiceRequest>,
@@ -326,6 +358,7 @@ impl Control for Controls {
     }
 
     async fn logs(&self, request: Request<pb::LogsRequest>) -> Result<Response<Lines>, Status> {
+        self.permit(&request).await?.require(&request.get_ref().slot)?;
         self.member_logs(request.into_inner()).await
     }
 
@@ -362,8 +395,7 @@ impl Control for Controls {
         &self,
         request: Request<pb::StartOperationRequest>,
     ) -> Result<Response<pb::Started>, Status> {
-        let (actor, role) = (actor(&request)?, access::identity(&request)?.role);
-        self.start(actor, role, request.into_inner()).await
+        self.start(&self.permit(&request).await?, request.into_inner()).await
     }
 
     async fn request_backup(
@@ -386,6 +418,7 @@ impl Control for Controls {
         let state = self.read().await?;
         let row = state.operations.get(&id);
         let row = row.ok_or_else(|| Status::not_found(format!("there is no operation {id}")))?;
+        self.permit(&request).await?.require(row.service.as_str())?;
         let mut operation = views::operation(id, row);
         Client::of(&request).adapt_operations([&mut operation]);
         Ok(view(&operation))
@@ -397,6 +430,8 @@ impl Control for Controls {
     ) -> Result<Response<pb::View>, Status> {
         let state = self.read().await?;
         let mut operations = views::operations(&state, request.get_ref().ended_too);
+        let permit = self.permit(&request).await?;
+        operations.retain(|operation| permit.covers(&operation.service));
         Client::of(&request).adapt_operations(&mut operations);
         Ok(view(&operations))
     }

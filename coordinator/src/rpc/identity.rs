@@ -148,13 +148,14 @@ impl IdentityService for Identities {
                  as root on a coordinator to get a new context",
             ));
         }
-        self.refuse_too_many(&old.key)?;
-        let actor = old.identity.to_string();
-        let issued = self
-            .authority
-            .issue(&csr, &old.identity, &actor)
-            .await
-            .map_err(|error| refused_request(&error))?;
+        let issued = match self.authority.reissue(&csr, &old) {
+            Some(recent) => recent,
+            None => {
+                self.refuse_too_many(&old.key)?;
+                self.authority.issue(&csr, &old.identity, &old.identity.to_string()).await
+            }
+        };
+        let issued = issued.map_err(|error| refused_request(&error))?;
         Ok(Response::new(pb::RenewReply {
             certificate_pem: issued.pem,
             ca_pem: issued.ca_pem,
@@ -397,7 +398,7 @@ impl Identities {
 /// A person whose last certificate is no longer in the state is on no list, and nobody can revoke him: he must not come back by
 /// himself.
 fn is_forgotten(state: &State, old: &PeerCertificate, now: Timestamp) -> bool {
-    let person = matches!(old.identity.role, Role::Admin | Role::Operator | Role::Viewer);
+    let person = old.identity.role.is_client();
     let known = || state.certificates.values().any(|row| row.key_digest == old.key.as_str());
     person && old.expired(now.0) && !known()
 }

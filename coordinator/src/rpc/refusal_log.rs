@@ -40,6 +40,8 @@ pub struct RefusalLog {
 struct Case {
     proven: bool,
     who: String,
+    /// Only for a deployer, each of whose attempts is of interest.
+    method: Option<String>,
     reason: String,
 }
 
@@ -63,6 +65,10 @@ impl Written {
         let identity = refusal.identity.as_ref();
         let case = Case {
             proven: identity.is_some(),
+            method: refusal
+                .method
+                .clone()
+                .filter(|_| identity.is_some_and(|it| it.role == muster_runtime::identity::Role::Deployer)),
             who: identity.map_or_else(|| refusal.address.ip().to_string(), ToString::to_string),
             reason: refusal.reason.chars().take(TEXT_MAX).collect(),
         };

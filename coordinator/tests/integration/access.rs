@@ -53,21 +53,27 @@ fn certificate(role: Role, serial: &str, expired: bool) -> PeerCertificate {
 
 /// Written again here, by service and verb, so that a slip in the table is seen.
 fn expected(method: &str) -> Vec<Role> {
-    use Role::{Admin, Agent, Coordinator, Operator, Viewer};
+    use Role::{Admin, Agent, Coordinator, Deployer, Operator, Viewer};
     let (service, verb) = method.trim_start_matches('/').split_once('/').unwrap();
     match (service, verb) {
         ("muster.identity.v1.Identity", _) => Role::ALL.to_vec(),
         ("muster.agents.v1.Agents", _) => vec![Agent],
         ("muster.raft.v1.Raft", _) => vec![Coordinator],
+        (_, "Status" | "Operation" | "Operations" | "History") => vec![Viewer, Deployer, Operator, Admin],
+        (
+            _,
+            "Logs" | "StartOperation" | "Deploy" | "PlanRollback" | "Rollback" | "BeginImage" | "SendImage"
+            | "ImagePush",
+        ) => vec![Deployer, Operator, Admin],
         (
             "muster.control.v1.Control",
-            "Status" | "Plan" | "Events" | "Operation" | "Operations" | "Explain" | "WhatIf" | "Secrets"
-            | "Coordinators" | "Ca" | "Images" | "Net" | "PlanImages" | "Registries",
+            "Plan" | "Events" | "Explain" | "WhatIf" | "Secrets" | "Coordinators" | "Ca" | "Images" | "Net"
+            | "PlanImages" | "Registries",
         ) => vec![Viewer, Operator, Admin],
         (
             "muster.control.v1.Control",
-            "Logs" | "Exec" | "SetScheduling" | "StartOperation" | "SteerOperation" | "Conn" | "UpdateImage"
-            | "KeptData" | "Tunnel" | "RequestBackup",
+            "Exec" | "SetScheduling" | "SteerOperation" | "Conn" | "UpdateImage" | "KeptData" | "Tunnel"
+            | "RequestBackup",
         ) => vec![Operator, Admin],
         (
             "muster.control.v1.Control",

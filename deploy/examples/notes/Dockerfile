@@ -1,6 +1,10 @@
 FROM python:3.13-slim AS base
-RUN pip install --no-cache-dir "psycopg[binary]==3.*"
+RUN pip install --no-cache-dir "django==5.2.*" "gunicorn==23.*" "psycopg[binary]==3.*" "dj-database-url==3.*"
 
 FROM base
-COPY app.py /app.py
-CMD ["python3", "/app.py"]
+WORKDIR /app
+# A project of your own has these files already.
+RUN django-admin startproject mysite .
+COPY notes notes
+ENV DJANGO_SETTINGS_MODULE=notes.settings
+CMD ["gunicorn", "--bind=0.0.0.0:8000", "--workers=2", "mysite.wsgi"]

@@ -61,6 +61,14 @@ enum Command {
     BesideDirect(peers::direct::Load),
     /// A backup and a restore of PostgreSQL beside pgBackRest by hand, on one host.
     BesidePgbackrest(peers::pgbackrest::Sizes),
+    /// The move of 2 GB in 100,000 files beside plain rsync, and the freeze of a standby pass, on three hosts.
+    BesideRsync,
+    /// The deploy of a 1 MiB change to a 500 MiB image beside a registry and Docker Swarm; three hosts each.
+    BesideRegistry {
+        /// Rounds for each setting; both sides in each.
+        #[arg(long, default_value_t = 5)]
+        rounds: usize,
+    },
     /// CPU time and memory of agents and coordinators on an idle platform with four engines, on three hosts.
     Idle(peers::idle::Span),
     /// The write gap of each engine in five faults of a host, on three hosts.
@@ -125,6 +133,10 @@ fn execute(command: Command) -> Result<bool> {
             let missed = peers::direct::beside_direct(&Platform::from_env()?, load)?;
             println!("{missed} bars missed");
             Ok(missed == 0)
+        }
+        Command::BesideRsync => Ok(peers::rsync::beside_rsync(&Platform::from_env()?)? == 0),
+        Command::BesideRegistry { rounds } => {
+            Ok(peers::deploy::beside_registry(&Platform::from_env()?, rounds)? == 0)
         }
         Command::Failover(runs) => Ok(peers::failover::failover(&Platform::from_env()?, &runs)? == 0),
         Command::Idle(span) => {

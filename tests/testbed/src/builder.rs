@@ -42,6 +42,16 @@ impl Builder {
         &self.environment
     }
 
+    /// The ID of a test image in this engine, for a `FROM` line. Unlike a name, an ID is never pulled.
+    pub fn image_id(&self, config: &Config, name: &str) -> Result<String> {
+        archives(config, &[name])?;
+        let output = self
+            .docker_command(&["image", "inspect", "--format", "{{.Id}}", &format!("muster-cache/{name}")])
+            .output()?;
+        ensure!(output.status.success(), "the builder has no image {name}");
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    }
+
     /// The `docker` client against this engine.
     pub fn docker_command<S: AsRef<str>>(&self, arguments: &[S]) -> Command {
         let mut command = Command::new("docker");

@@ -22,6 +22,7 @@ pub fn read(cx: &mut Context<'_>, service: &Node, platform: &str) -> App {
     let name = cx.names.of(&service.origin.service).unwrap_or_default().to_owned();
     let mut app = App { name, origin: service.origin.clone(), replicas: 1, ..App::default() };
     app.image = image(cx, service, &format!("{platform}-{}:latest", app.name));
+    app.build = super::build::read(cx, service);
     let known = catalog::of(&app.image);
     app.entrypoint = arguments(cx, service, "entrypoint");
     app.command = arguments(cx, service, "command").unwrap_or_default();
@@ -78,7 +79,7 @@ fn image(cx: &mut Context<'_>, service: &Node, generated: &str) -> String {
     let written = service.take("image");
     let image = written
         .map_or_else(|| generated.to_owned(), |node| cx.text(node).trim().trim_end_matches(':').to_owned());
-    let image = match written.filter(|_| !is_valid_image(&image)) {
+    match written.filter(|_| !is_valid_image(&image)) {
         Some(node) if node.raw().is_some_and(marks::has_marks) => {
             cx.report.todo(&node.origin, "the image name is incomplete; correct `image`");
             generated.to_owned()
@@ -92,31 +93,7 @@ fn image(cx: &mut Context<'_>, service: &Node, generated: &str) -> String {
             image
         }
         None => image,
-    };
-    let Some(build) = service.open("build") else { return image };
-    let context = build.take("context").map_or_else(|| ".".to_owned(), Node::text);
-    let directory = if context.contains("://") { context.into() } else { build.path(&context) };
-    let mut command = ["docker", "build", "-t", &image].map(str::to_owned).to_vec();
-    if let Some(file) = build.take("dockerfile") {
-        command.extend(["-f".to_owned(), directory.join(file.text()).display().to_string()]);
     }
-    if let Some(target) = build.take("target") {
-        command.extend(["--target".to_owned(), target.text()]);
-    }
-    for (name, value) in build.take("args").map_or(&[][..], Node::entries) {
-        let is_private = value.is_null() || vocabulary::is_secret(name) || value.text().contains('@');
-        command.extend([
-            "--build-arg".to_owned(),
-            if is_private { name.clone() } else { format!("{name}={}", value.text()) },
-        ]);
-    }
-    command.push(directory.display().to_string());
-    let command = shlex::try_join(command.iter().map(String::as_str)).unwrap_or_default();
-    cx.report.todo(
-        &build.origin,
-        format!("Muster does not build it; run `{command} && muster image push {image}`"),
-    );
-    image
 }
 
 fn arguments(cx: &mut Context<'_>, service: &Node, key: &str) -> Option<Vec<Text>> {

@@ -6,6 +6,7 @@ use crate::import::model::{App, Text};
 
 /// The applications are in start order.
 pub fn fold(cx: &mut Context<'_>, apps: &mut Vec<App>) {
+    super::build::share(apps);
     // From the last, so that a job's own prerequisites follow it to its owner.
     for index in (0..apps.len()).rev() {
         let name = apps[index].name.clone();
@@ -90,6 +91,7 @@ fn restart_policy(cx: &mut Context<'_>, app: &App) {
 fn adopt(cx: &mut Context<'_>, owner: &mut App, mut job: App) {
     let service = cx.service(&job.origin);
     service.take("restart");
+    super::build::inherit(cx, owner, &mut job);
     cx.report.changed(
         &job.origin,
         format!(

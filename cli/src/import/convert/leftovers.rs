@@ -52,7 +52,7 @@ const ADVICE: &[(&[&str], Level, &str)] = &[
         LeftOut,
         "`resources` has memory, cpus and pids; the memory limit is also reserved",
     ),
-    (&["build"], LeftOut, "add the matching option to `docker build`"),
+    (&["build"], LeftOut, "add the matching option of `docker build` to `build.options`"),
     (&["develop"], LeftOut, "it applies only to `docker compose watch`"),
     (&["group_add"], LeftOut, "a container has one user and one group; see `user`"),
     (&["networks"], LeftOut, "Muster assigns networks and addresses; see `networks`"),

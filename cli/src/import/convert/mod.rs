@@ -5,6 +5,7 @@
 mod accounts;
 mod arguments;
 mod availability;
+mod build;
 mod catalog;
 mod changes;
 mod container;

@@ -6,6 +6,7 @@ mod yaml;
 use super::model::{Field, Platform, Secret, SecretSource, Setting};
 use super::report::Note;
 use crate::spec_file;
+use serde_json::Value;
 
 pub fn spec(platform: &Platform, files: &[String], settings: &str, notes: &[Note]) -> String {
     let services = services::all(platform);
@@ -47,4 +48,28 @@ fn secret(secret: &Secret) -> Field {
         SecretSource::External(_) => (Setting::map([("external", Setting::bare(true))]), "set"),
     };
     Field::new(&secret.name, fields).comment(format!("muster secret {verb} {}", secret.name))
+}
+
+/// A spec's JSON form as YAML.
+#[must_use]
+pub fn yaml_of(spec: &Value) -> String {
+    let mut out = String::new();
+    if let Setting::Map(fields) = setting(spec) {
+        yaml::fields(&mut out, 0, &fields);
+    }
+    out
+}
+
+fn setting(value: &Value) -> Setting {
+    const FIRST: [&str; 3] = ["muster", "platform", "kind"];
+    match value {
+        Value::String(text) => Setting::text(text),
+        Value::Array(items) if !items.is_empty() => Setting::List(items.iter().map(setting).collect()),
+        Value::Object(map) if !map.is_empty() => {
+            let mut entries = Vec::from_iter(map.iter().map(|(key, value)| (key.as_str(), setting(value))));
+            entries.sort_by_key(|(key, _)| !FIRST.contains(key));
+            Setting::map(entries)
+        }
+        other => Setting::bare(other),
+    }
 }

@@ -72,9 +72,12 @@ fn arguments(texts: &[Text]) -> Setting {
 }
 
 /// What an application and a job have in common.
-fn program(app: &App) -> [Option<Field>; 3] {
+fn program(app: &App) -> [Option<Field>; 4] {
+    // Compose pulls before it builds, which matters only for a name that can be in a registry.
+    let has_image = !app.image.is_empty() && (app.build.is_none() || app.image.contains('/'));
     [
-        (!app.image.is_empty()).then(|| Field::new("image", Setting::text(&app.image))),
+        app.build.clone().map(|build| Field::new("build", build)),
+        has_image.then(|| Field::new("image", Setting::text(&app.image))),
         app.entrypoint.as_ref().map(|argv| Field::new("entrypoint", arguments(argv))),
         (!app.command.is_empty()).then(|| Field::new("command", arguments(&app.command))),
     ]

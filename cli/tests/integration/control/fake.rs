@@ -562,6 +562,26 @@ impl Control for Fake {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
+    async fn deploy(&self, _: Request<muster_proto::control::DeployRequest>) -> Answer<Changed> {
+        Err(Status::unimplemented("deploy"))
+    }
+
+    async fn history(&self, _: Request<muster_proto::control::HistoryRequest>) -> Answer<View> {
+        Err(Status::unimplemented("history"))
+    }
+
+    async fn plan_rollback(&self, _: Request<muster_proto::control::RollbackRequest>) -> Answer<View> {
+        Err(Status::unimplemented("plan_rollback"))
+    }
+
+    async fn rollback(&self, _: Request<muster_proto::control::RollbackRequest>) -> Answer<Started> {
+        Err(Status::unimplemented("rollback"))
+    }
+
+    async fn live_spec(&self, _: Request<muster_proto::control::LiveSpecRequest>) -> Answer<View> {
+        Err(Status::unimplemented("live_spec"))
+    }
+
     async fn plan_upgrade(
         &self,
         _: Request<muster_proto::control::UpgradeServiceRequest>,

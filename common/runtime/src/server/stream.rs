@@ -44,7 +44,9 @@ impl Peer {
             None => (ANONYMOUS_CALLS, UNREAD_KIB),
             // Raft must not be refused anything, and whoever has such a key could do worse.
             Some(Role::Coordinator) => (Semaphore::MAX_PERMITS, Semaphore::MAX_PERMITS),
-            Some(Role::Agent | Role::Admin | Role::Operator | Role::Viewer) => (LONG_CALLS, UNREAD_KIB),
+            Some(Role::Agent | Role::Admin | Role::Operator | Role::Viewer | Role::Deployer) => {
+                (LONG_CALLS, UNREAD_KIB)
+            }
         };
         let [calls, unread] = [calls, unread].map(|places| Arc::new(Semaphore::new(places)));
         Self { address, certificate, calls, unread }

@@ -16,6 +16,7 @@ pub mod prerequisites;
 mod reason;
 pub mod references;
 pub mod restore;
+pub mod revisions;
 pub mod secrets;
 pub mod served;
 pub mod settings;

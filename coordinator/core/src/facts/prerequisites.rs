@@ -27,7 +27,9 @@ pub fn cleared_revision(state: &State, name: &Name) -> Option<Revision> {
     let cleared = running.chain(service.cleared.last().copied()).max()?;
     let is_same = |earlier: &Revision| {
         let contents = |revision| service.pins.replaced(revision);
-        service.spec_at(*earlier) == Some(&service.spec) && contents(*earlier) == contents(service.revision)
+        service.history.restores(service.revision) == Some(*earlier)
+            || service.spec_at(*earlier) == Some(&service.spec)
+                && contents(*earlier) == contents(service.revision)
     };
     let is_rollback = service.rolled_back == Some(service.revision) && service.cleared.iter().any(is_same);
     Some(if is_rollback { service.revision } else { cleared })

@@ -51,6 +51,7 @@ pub fn plan(
             .map(|(name, _)| name.clone())
             .collect(),
         refusals: refusals::before(state, spec, places),
+        affected: None,
     };
     view.refusals.extend(ports::of_coordinators(state, spec, places, coordinators));
     view.refusals.sort_by_key(|one| (one.line, one.column));
@@ -60,6 +61,8 @@ pub fn plan(
     }
     let after = trial(state, spec, now);
     view.changes = changes(state, &after, spec);
+    view.affected = Some(affected(state, &after));
+    view.warnings.extend(unused_images(spec, places));
     let hopeful = with_all_hosts(&after, now);
     placement(state, &after, &hopeful, (spec, places), &mut view);
     outgrown(state, &after, places, &mut view);
@@ -87,6 +90,30 @@ pub fn plan(
     super::engine_review::review((state, &after), spec, |other| trial(state, other, now), &mut view);
     super::corrections::offer((state, &after), spec, |other| trial(state, other, now), &mut view);
     view
+}
+
+fn affected(state: &State, after: &State) -> Vec<Name> {
+    let container = |member: &Member| {
+        member.pending.as_ref().or(member.rendering.as_ref()).map(|it| it.container_hash.clone())
+    };
+    let revised = after
+        .services
+        .iter()
+        .filter(|(name, row)| state.services.get(*name).is_none_or(|old| old.revision != row.revision));
+    let recreated = after
+        .members
+        .iter()
+        .filter(|(id, row)| state.members.get(id).is_some_and(|old| container(old) != container(row)));
+    let names = revised.map(|(name, _)| name).chain(recreated.map(|(_, row)| &row.slot.service));
+    Vec::from_iter(names.map(|name| after.root(name).clone()).collect::<BTreeSet<_>>())
+}
+
+fn unused_images(spec: &PlatformSpec, places: &Places) -> impl Iterator<Item = String> {
+    spec.services.iter().filter(|(_, app)| app.is_deployable()).filter_map(|(name, app)| {
+        let image = app.image().filter(|image| muster_model::spec::deployed_app(image).is_some())?;
+        places.line_of(&format!("services.{name}.image"))?;
+        Some(format!("{name}: `image` is ignored, because {image} was deployed; remove `image` or `build`"))
+    })
 }
 
 /// What clients see of a change that does not look it.
@@ -273,7 +300,13 @@ fn mark_of<T: PartialEq>(before: Option<&T>, now: Option<&T>) -> Option<&'static
 }
 
 /// One line per changed field of a service; `+/-` if its members, or its children's, get new containers.
-fn fields(after: &State, name: &Name, old: &ServiceSpec, new: &ServiceSpec, changes: &mut Vec<ChangeView>) {
+pub(super) fn fields(
+    after: &State,
+    name: &Name,
+    old: &ServiceSpec,
+    new: &ServiceSpec,
+    changes: &mut Vec<ChangeView>,
+) {
     let family: Vec<&Name> = after.family(name).map(|(name, _)| name).collect();
     let recreated = after.members.values().any(|m| m.pending.is_some() && family.contains(&&m.slot.service));
     let mark = if recreated { "+/-" } else { "~" };

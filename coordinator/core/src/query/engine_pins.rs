@@ -1,7 +1,7 @@
 //! Completes a service's `version`, `image` and `defaults` when a spec is read, so that no later default changes them (ADR 41).
 
 use muster_model::ids::Name;
-use muster_model::spec::{PlatformSpec, ServiceSpec};
+use muster_model::spec::{FIRST_TAG, PlatformSpec, ServiceSpec, deployed_app, deployed_image};
 use serde_json::Value;
 
 use crate::kind::defaults::{self, Defaults};
@@ -33,10 +33,6 @@ fn newest_image(spec: &ServiceSpec) -> Option<&'static str> {
     kind(spec.kind.as_str())?.configurable()?.newest_image()
 }
 
-pub(super) fn image(spec: &ServiceSpec) -> Option<&str> {
-    spec.settings.get("image")?.as_str()
-}
-
 impl Pins<'_> {
     /// Adds the settings that the service does not write.
     pub fn complete(&self, name: &Name, spec: &mut ServiceSpec) {
@@ -44,7 +40,7 @@ impl Pins<'_> {
         if let Some(version) = versions_of(spec).and_then(|versions| self.version(versions, present, spec)) {
             spec.settings.insert(engine_version::KEY.to_owned(), version.into());
         }
-        let keeps_first_image = present.is_some_and(|present| image(present).is_none());
+        let keeps_first_image = present.is_some_and(|present| present.image().is_none());
         if let Some(newest) = newest_image(spec).filter(|_| !keeps_first_image) {
             spec.settings.entry("image").or_insert_with(|| newest.into());
         }
@@ -58,6 +54,18 @@ impl Pins<'_> {
         }
     }
 
+    /// An app with `build` keeps its image. One that the file names is used until the first deploy.
+    pub fn keep_deployed(&self, name: &Name, spec: &mut ServiceSpec) {
+        if !spec.is_deployable() {
+            return;
+        }
+        let present = self.present.and_then(|it| it.services.get(name)).and_then(ServiceSpec::image);
+        if present.and_then(deployed_app).is_some() || !spec.settings.contains_key("image") {
+            let image = present.map_or_else(|| deployed_image(name, FIRST_TAG), str::to_owned);
+            spec.settings.insert("image".to_owned(), image.into());
+        }
+    }
+
     /// The value to store, unless the setting stays as it is written.
     fn version(
         &self,
@@ -68,16 +76,16 @@ impl Pins<'_> {
         if let Some(written) = spec.settings.get(engine_version::KEY) {
             return versions.named(written).map(|version| version.name);
         }
-        if image(spec).is_some_and(|image| versions.is_in_tag(image)) {
+        if spec.image().is_some_and(|image| versions.is_in_tag(image)) {
             return None;
         }
         let Some(present) = present.filter(|present| versions_of(present) == Some(versions)) else {
-            return (!self.upgrading && image(spec).is_none()).then_some(versions.default);
+            return (!self.upgrading && spec.image().is_none()).then_some(versions.default);
         };
         let kept = match present.settings.get(engine_version::KEY) {
             Some(stored) => versions.named(stored),
             // A spec without the setting has the oldest version anyway.
-            None => versions.of_image(image(present)?).filter(|version| **version != versions.all[0]),
+            None => versions.of_image(present.image()?).filter(|version| **version != versions.all[0]),
         };
         kept.map(|version| version.name)
     }

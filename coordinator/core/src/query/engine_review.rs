@@ -8,7 +8,7 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::{PlanView, Topic};
 use muster_spec::Places;
 
-use super::engine_pins::{image, newer_defaults, versions_of};
+use super::engine_pins::{newer_defaults, versions_of};
 use crate::facts::kind_of;
 use crate::kind::Problem;
 use crate::kind::defaults::{self, Defaults};
@@ -132,7 +132,7 @@ pub(super) fn cost(after: &State, taken: &State, name: &Name) -> String {
 
 /// Points a refused change of the image at `version` if the spec has no `image`.
 pub(super) fn at_written_setting(mut problem: Problem, written: &ServiceSpec) -> Problem {
-    if problem.path == "image" && image(written).is_none() && versions_of(written).is_some() {
+    if problem.path == "image" && written.image().is_none() && versions_of(written).is_some() {
         engine_version::KEY.clone_into(&mut problem.path);
     }
     problem
@@ -147,7 +147,7 @@ pub(super) fn leaves_unknown_version(
     written: &ServiceSpec,
 ) -> Option<Problem> {
     let versions = versions_of(written)?;
-    let old = image(&row.spec).filter(|image| !versions.is_in_tag(image))?;
+    let old = row.spec.image().filter(|image| !versions.is_in_tag(image))?;
     let (before, (product, now)) = (engine(&row.spec)?.1, engine(written)?);
     let version = now.version.filter(|_| now != before)?;
     let members = state.members_of(name);
@@ -161,7 +161,7 @@ pub(super) fn leaves_unknown_version(
         spec
     };
     let path =
-        if image(written).is_some_and(|it| versions.is_in_tag(it)) { "image" } else { engine_version::KEY };
+        if written.image().is_some_and(|it| versions.is_in_tag(it)) { "image" } else { engine_version::KEY };
     let kind = kind_of(row)?;
     let refused = reported.iter().find_map(|reported| {
         let release = reported.split(|c: char| !c.is_ascii_digit() && c != '.').next()?;

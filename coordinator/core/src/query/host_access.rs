@@ -56,14 +56,8 @@ pub fn coverage(state: &State, name: &Name) -> Option<PerHostView> {
 /// A granted mount that this rollback would attach again. Only an admin may do that.
 #[must_use]
 pub fn restored_mount<'a>(state: &'a State, service: &Name, kind: &OperationKind) -> Option<&'a str> {
-    let row = state.services.get(service).filter(|row| row.rolled_back != Some(row.revision))?;
-    let to: &ServiceSpec = match kind {
-        OperationKind::Rollback => row.previous.values().next_back()?,
-        OperationKind::RollbackTo { revision } => row.previous.get(revision)?,
-        _ => return None,
-    };
-    let grants = &state.spec()?.host_mounts;
-    let is_granted = |name: &&str| grants.keys().any(|grant| grant.as_str() == *name);
-    let mut granted = attached(to).map(|(name, _)| name).filter(is_granted);
-    granted.find(|name| attached(&row.spec).all(|(present, _)| present != *name))
+    let (row, to) =
+        (state.services.get(service)?, crate::facts::revisions::restored_by(state, service, kind)?);
+    let has = |spec: &ServiceSpec, grant: &str| attached(spec).any(|(name, _)| name == grant);
+    state.spec()?.host_mounts.keys().map(Name::as_str).find(|grant| has(&to, grant) && !has(&row.spec, grant))
 }

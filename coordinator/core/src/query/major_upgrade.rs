@@ -6,7 +6,7 @@ use muster_model::spec::ServiceSpec;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::MajorUpgradeView;
 
-use super::engine_pins::{image, versions_of};
+use super::engine_pins::versions_of;
 use crate::facts::kind_of;
 use crate::facts::upgrade::{self, UpgradePath};
 use crate::kind::Problem;
@@ -34,7 +34,7 @@ pub fn preview(
         kinds::backup::sidecar(name, &path.spec).into_iter().chain([path.worker(name, &service.spec, None)]);
     let helpers = helpers.map(|child| crate::facts::backups::with_image(state, name, child));
     let mut images = vec![path.to.image.to_owned()];
-    images.extend(helpers.filter_map(|child| image(&child.spec).map(str::to_owned)));
+    images.extend(helpers.filter_map(|child| child.spec.image().map(str::to_owned)));
     images.dedup();
     let configurable = kind_of(service).and_then(|kind| kind.configurable());
     Ok(MajorUpgradeView {
@@ -97,7 +97,7 @@ pub(crate) fn explain(
             pause(state, name, service, &path)
         ),
         Err(_) if upgrade::path(name, written, from).is_ok() => {
-            let edit = if image(written).is_some() { "replace `image` with" } else { "write" };
+            let edit = if written.image().is_some() { "replace `image` with" } else { "write" };
             format!(
                 "`{name}` runs version {from}: {edit} `version: {from}`; to undo an upgrade, see docs/guides/major-upgrades.md"
             )

@@ -65,6 +65,12 @@ pub(super) fn parse_applied(yaml: &str, present: &PlatformSpec) -> Option<Platfo
     read(yaml, Library::of_pins(present), &options).ok().map(|parsed| parsed.spec)
 }
 
+/// The same file before anything is added to it.
+pub(super) fn parse_written(yaml: &str, present: &PlatformSpec) -> Option<PlatformSpec> {
+    let library = Library::of_pins(present);
+    Some(muster_spec::parse_with_kinds(yaml, &|name, kind| schema_of(&library, name, kind)).ok()?.spec)
+}
+
 fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<Parsed, Vec<Diagnostic>> {
     let mut parsed = muster_spec::parse_with_kinds(yaml, &|name, kind| schema_of(&library, name, kind))?;
     let found = library.restrict(&parsed.spec.catalog, &parsed.places, options.read_only);
@@ -107,7 +113,8 @@ fn field_of_format_4(service: &ServiceSpec) -> Option<&'static str> {
     let has_new_route =
         service.routes.iter().any(|route| route.sticky || route.compress || route.redirect.is_some());
     let common = service.auto_repair.map(|_| "auto_repair").or_else(|| has_new_route.then_some("routes"));
-    common.or_else(|| ["standby", "entry"].into_iter().find(|key| service.settings.contains_key(*key)))
+    common
+        .or_else(|| ["standby", "entry", "build"].into_iter().find(|key| service.settings.contains_key(*key)))
 }
 
 fn schema_of(library: &Library<'_>, service: &str, kind: &str) -> Option<Arc<Value>> {

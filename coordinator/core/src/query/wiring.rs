@@ -155,6 +155,7 @@ fn source(
         Some(Err(error)) => Source::Broken(name, manifest_problem(error)),
         None => {
             pins.complete(&name, &mut spec);
+            pins.keep_deployed(&name, &mut spec);
             canonicalize(&mut spec);
             Source::Plain(name, Box::new(spec))
         }

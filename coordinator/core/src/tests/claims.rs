@@ -170,5 +170,8 @@ fn a_new_claim_neither_resumes_a_cancelled_update_nor_hides_it_from_a_rollback()
     let row = &world.state.services[&db];
     assert_eq!((row.revision, row.is_held()), (Revision(3), true));
     let target = crate::reconcile::rollback_of(&world.state, &db);
-    assert_eq!(target, crate::state::OperationKind::RollbackTo { revision: Revision(1) });
+    assert_eq!(
+        target,
+        crate::state::OperationKind::RollbackTo { revision: Revision(1), scope: Default::default() }
+    );
 }

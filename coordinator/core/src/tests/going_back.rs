@@ -14,7 +14,11 @@ fn whoever_went_back_already_goes_back_by_one_revision_only() {
     world.apply_spec(&spec(web("demo/web:2")));
     world.apply_spec(&spec(web("demo/web:3")));
     let back = |world: &World| rollback_of(&world.state, &name("web"));
-    assert_eq!(back(&world), OperationKind::RollbackTo { revision: revision(1) }, "only that one served");
+    assert_eq!(
+        back(&world),
+        OperationKind::RollbackTo { revision: revision(1), scope: Default::default() },
+        "only that one served"
+    );
     let row = world.state.services.get_mut(&name("web")).expect("it is in the spec");
     row.rolled_back = Some(row.revision);
     assert_eq!(back(&world), OperationKind::Rollback);
@@ -33,7 +37,10 @@ fn what_the_newest_revision_may_have_written_cannot_be_left_once_it_served() {
     assert_eq!(refusal(&world, &OperationKind::Rollback), None, "the one before serves still");
     let member = world.state.members.values_mut().next().expect("there is one");
     member.rendering.as_mut().expect("it runs").revision = revision(2);
-    for kind in [OperationKind::Rollback, OperationKind::RollbackTo { revision: revision(1) }] {
+    for kind in [
+        OperationKind::Rollback,
+        OperationKind::RollbackTo { revision: revision(1), scope: Default::default() },
+    ] {
         let why = refusal(&world, &kind).expect("its files belong to another user");
         assert!(why.starts_with("the volumes of `web` are owned by user 2000: "), "{why}");
     }

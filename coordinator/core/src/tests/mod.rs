@@ -16,6 +16,7 @@ mod compat;
 mod connections;
 mod corrections;
 mod dependencies;
+mod deploys;
 mod drill_formats;
 mod drill_steps;
 mod drills;

@@ -89,7 +89,7 @@ fn after_two_images_that_do_not_work_back_means_the_one_that_did() {
         assert_eq!(rollback_of(&world.state, &name("pg-main")).name(), "rollback");
     }
     let kind = rollback_of(&world.state, &name("pg-main"));
-    assert_eq!(kind, OperationKind::RollbackTo { revision: revision(1) });
+    assert_eq!(kind, OperationKind::RollbackTo { revision: revision(1), scope: Default::default() });
     let id = world.must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None });
     assert_eq!(world.await_end(id.operation.unwrap().0), OperationState::Done);
     assert!(all_ready(&world.state));

@@ -72,7 +72,7 @@ fn a_corrected_spec_resumes_the_update_and_a_rollback_skips_the_rejected_revisio
     world.run_until("it is in effect", |state| is_calm(state) && having(state, "value_third") == 3);
     assert_eq!(
         rollback_of(&world.state, &name("pg-main")),
-        OperationKind::RollbackTo { revision: revision(1) }
+        OperationKind::RollbackTo { revision: revision(1), scope: Default::default() }
     );
 }
 

@@ -137,6 +137,16 @@ impl<'a> Fields<'a> {
         self.get(key, help)
     }
 
+    /// The value of a field that must be written unless `other` is.
+    pub fn required_unless<T: DeserializeOwned + JsonSchema>(
+        &mut self,
+        key: &'static str,
+        other: &str,
+        help: &str,
+    ) -> Option<T> {
+        if self.notes.is_some() || self.has(other) { self.get(key, help) } else { self.required(key, help) }
+    }
+
     /// The field's value, which must lie within these bounds.
     pub fn number(&mut self, key: &'static str, least: u64, most: u64) -> Option<u64> {
         let help = format!("write a whole number from {least} to {most}");

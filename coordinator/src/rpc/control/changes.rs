@@ -14,13 +14,13 @@ use muster_core::query::view::operation as operation_view;
 use muster_core::reconcile::{
     maintenance_refusal, replace_refusal, request_refusal, role_refusal, rollback_of, rollback_refusal, woken,
 };
-use muster_core::state::command::{Caller, Command, CommandKind, Rejected, Reply, Verb};
-use muster_core::state::key_holders;
+use muster_core::state::command::{Command, CommandKind, Rejected, Reply, Verb};
+
 use muster_core::state::{Operation, OperationKind, State, TokenRole};
 use muster_model::ids::{HostId, LogIndex, Name, OperationId};
 use muster_model::image::query::Pin;
 use muster_model::spec::PlatformSpec;
-use muster_model::time::Timestamp;
+
 use muster_model::view::Scheduling;
 use muster_proto::control as pb;
 use muster_runtime::identity::{Identity, Role};
@@ -28,11 +28,12 @@ use muster_runtime::token::{JoinToken, TokenKind};
 use tonic::{Code, Response, Status};
 
 use super::client::Client;
+use super::permit::Permit;
 use super::requested::{self, Requested};
 use super::{Controls, caller, host_of, name};
 use crate::cluster::group;
 use crate::cluster::proposer::ChangeError;
-use crate::pki::authority::{Given, record};
+
 use crate::rpc::errors;
 use crate::rpc::validate::check;
 
@@ -40,8 +41,6 @@ use crate::rpc::validate::check;
 const TOKEN_LIFE: Duration = Duration::from_secs(15 * 60);
 /// Times that updates are woken after an apply.
 const WAKES_MAX: u32 = 10;
-/// Longest reason of a revocation, in characters.
-const WHY_MAX: usize = 200;
 /// Longest life of a join token.
 const TOKEN_LIFE_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -88,7 +87,7 @@ impl Controls {
 
     /// What waits for an operator because of the spec before goes on with the new one. Meanwhile the leader renders that: what was
     /// decided before it did is refused, and decided again.
-    async fn wake_updates(&self, before: &State) {
+    pub(super) async fn wake_updates(&self, before: &State) {
         for _ in 0..WAKES_MAX {
             let Ok(state) = self.read().await else { return };
             let mut again = false;
@@ -225,10 +224,14 @@ impl Controls {
 
     pub(super) async fn start(
         &self,
-        actor: String,
-        role: Role,
+        permit: &Permit,
         request: pb::StartOperationRequest,
     ) -> Result<Response<pb::Started>, Status> {
+        permit.require(&request.service)?;
+        if permit.is_limited() && request.kind != "restart" {
+            return Err(permit.refuse(&format!("start the operation `{}`", request.kind)));
+        }
+        let actor = permit.identity.to_string();
         let state = self.read().await?;
         if let Some(reply) = Self::answered(&state, request.caller.as_ref()).filter(|r| r.operation.is_some())
         {
@@ -259,13 +262,26 @@ impl Controls {
             }
             Requested::Operation(kind) => kind,
         };
-        if let Some(why) = request_refusal(&state, &service, &kind) {
+        self.start_checked(&permit.identity, request.caller, &state, service, kind).await
+    }
+
+    /// Starts an operation unless the service's state or the caller's role forbids it.
+    pub(super) async fn start_checked(
+        &self,
+        who: &Identity,
+        from: Option<pb::Caller>,
+        state: &State,
+        service: Name,
+        kind: OperationKind,
+    ) -> Result<Response<pb::Started>, Status> {
+        let (actor, role) = (who.to_string(), who.role);
+        if let Some(why) = request_refusal(state, &service, &kind) {
             return Err(errors::refused(&format!("{} {service}", kind.title()), &why));
         }
-        if let Some(why) = rollback_refusal(&state, &service, &kind) {
+        if let Some(why) = rollback_refusal(state, &service, &kind) {
             return Err(errors::refused_as("rollback-refused", format!("cannot roll back {service}: {why}")));
         }
-        if let Some(mount) = muster_core::query::host_access::restored_mount(&state, &service, &kind)
+        if let Some(mount) = muster_core::query::host_access::restored_mount(state, &service, &kind)
             && role != Role::Admin
         {
             return Err(Status::permission_denied(format!(
@@ -273,17 +289,17 @@ impl Controls {
             )));
         }
         if matches!(kind, OperationKind::Switchover { .. })
-            && let Some(why) = role_refusal(&state, &service)
+            && let Some(why) = role_refusal(state, &service)
         {
             return Err(errors::refused(&format!("switch over {service}"), &why));
         }
         if let OperationKind::Drill(drill) = &kind
-            && let Some(why) = drill_refusal(&state, drill, self.now(&state))
+            && let Some(why) = drill_refusal(state, drill, self.now(state))
         {
             return Err(errors::refused("run the drill", &why));
         }
         if let OperationKind::Replace { slot, confirm_lost } = kind
-            && let Some(why) = replace_refusal(&state, &service, slot, confirm_lost, self.now(&state))
+            && let Some(why) = replace_refusal(state, &service, slot, confirm_lost, self.now(state))
         {
             return Err(errors::refused(&format!("replace {service}/{slot}"), &why));
         }
@@ -295,10 +311,10 @@ impl Controls {
         }
         let what = CommandKind::StartOperation { service, kind, seen: None };
         let command = Command::from_actor(actor.clone(), None, what.clone());
-        if let Some(why @ Rejected::Unfit { .. }) = apply_refusal(&state, &command, self.now(&state)) {
+        if let Some(why @ Rejected::Unfit { .. }) = apply_refusal(state, &command, self.now(state)) {
             return Err(errors::change(&why.into()));
         }
-        let reply = self.propose(actor, request.caller, what).await?;
+        let reply = self.propose(actor, from, what).await?;
         Ok(started(&reply))
     }
 
@@ -503,104 +519,8 @@ impl Controls {
             coordinators: group::endpoints(&self.parts.consensus),
         }))
     }
-
-    /// Revokes every key of a host's agent or of an operator. To say it again changes nothing.
-    pub(super) async fn take_back(
-        &self,
-        actor: String,
-        caller: &Identity,
-        request: pb::RevokeRequest,
-    ) -> Result<Response<pb::Revoked>, Status> {
-        if request.why.chars().count() > WHY_MAX {
-            return Err(Status::invalid_argument(format!("why: at most {WHY_MAX} characters")));
-        }
-        let state = self.read().await?;
-        let keys = match (request.host.as_str(), request.operator.as_str()) {
-            (host, "") if !host.is_empty() => {
-                let host = name("host", host)?;
-                let known = state.host_named(&host).and_then(|(id, _)| key_holders::of_host(&state, id));
-                known.ok_or_else(|| Status::not_found(format!("there is no host `{host}`")))?
-            }
-            ("", operator) if !operator.is_empty() => {
-                let operator = name("operator", operator)?;
-                if operator == caller.id {
-                    return Err(Status::failed_precondition(
-                        "you cannot revoke your own access: ask another admin, or run `muster-coordinator \
-                         admin revoke` as root on a coordinator",
-                    ));
-                }
-                let known = key_holders::of_operator(&state, &operator);
-                known.ok_or_else(|| Status::not_found(format!("there is no operator `{operator}`")))?
-            }
-            _ => return Err(Status::invalid_argument("specify exactly one of `host` and `operator`")),
-        };
-        let why = if request.why.is_empty() { "no reason was given".to_owned() } else { request.why };
-        for serial in &keys {
-            let what = CommandKind::RevokeCertificate { serial: serial.clone(), why: why.clone() };
-            self.propose(actor.clone(), None, what).await?;
-        }
-        Ok(Response::new(pb::Revoked { serials: keys }))
-    }
-
-    /// A repeated call gets the certificate that the first one made, and none is recorded for it.
-    async fn issue_once(
-        &self,
-        csr: &str,
-        identity: &Identity,
-        actor: &str,
-        from: Caller,
-        state: &State,
-    ) -> Result<Given, Status> {
-        let sign = |expires: Option<Timestamp>| {
-            let signed = self.parts.authority.sign_for_call(csr, identity, actor, &from, expires);
-            signed.map_err(|error| errors::internal(&error))
-        };
-        let fresh = sign(None)?.certificate;
-        if !state.certificates.contains_key(&fresh.serial) {
-            let call = pb::Caller { client: from.client.clone(), serial: from.serial };
-            self.propose(actor.to_owned(), Some(call), record(&fresh)).await?;
-        }
-        let state = self.read().await?;
-        let row = state.certificates.get(&fresh.serial);
-        let row = row.ok_or_else(|| {
-            Status::failed_precondition("this request ID was already used for a different request")
-        })?;
-        if row.key_digest != fresh.key.to_string() || row.subject != identity.uri() {
-            return Err(Status::failed_precondition(
-                "this request ID was already used for a different key or operator: send a new request",
-            ));
-        }
-        sign(Some(row.expires))
-    }
-
-    pub(super) async fn issue(
-        &self,
-        actor: String,
-        request: pb::IssueOperatorRequest,
-    ) -> Result<Response<pb::Issued>, Status> {
-        let who = name("name", &request.name)?;
-        let role: Role =
-            request.role.parse().map_err(|error| Status::invalid_argument(format!("role: {error}")))?;
-        if !matches!(role, Role::Admin | Role::Operator | Role::Viewer) {
-            return Err(Status::invalid_argument(
-                "role: an operator's role must be admin, operator or viewer",
-            ));
-        }
-        let state = self.read().await?;
-        let platform =
-            state.platform.as_ref().ok_or_else(|| Status::unavailable("the platform is not ready"))?;
-        let identity = Identity { platform: platform.name.clone(), role, id: who.clone(), name: who };
-        let issued = match caller(request.caller)? {
-            Some(from) => self.issue_once(&request.csr_pem, &identity, &actor, from, &state).await?,
-            None => {
-                let issued = self.parts.authority.issue(&request.csr_pem, &identity, &actor).await;
-                issued.map_err(|error| errors::internal(&error))?
-            }
-        };
-        Ok(Response::new(pb::Issued { certificate_pem: issued.pem, ca_pem: issued.ca_pem }))
-    }
 }
 
-fn started(reply: &Reply) -> Response<pb::Started> {
+pub(super) fn started(reply: &Reply) -> Response<pb::Started> {
     Response::new(pb::Started { operation: reply.operation.unwrap_or_default().0, advice: String::new() })
 }

@@ -18,8 +18,8 @@ pub struct Client {
 impl Client {
     /// The sender of this request.
     pub fn of<T>(request: &Request<T>) -> Self {
-        let reads_logs =
-            access::identity(request).is_ok_and(|it| matches!(it.role, Role::Operator | Role::Admin));
+        let reads_logs = access::identity(request)
+            .is_ok_and(|it| matches!(it.role, Role::Deployer | Role::Operator | Role::Admin));
         Self { typed_reasons: rpc::reads_typed_reasons(request.metadata()), reads_logs }
     }
 

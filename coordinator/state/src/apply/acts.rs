@@ -8,9 +8,11 @@ use muster_model::plan::Attachment;
 use muster_model::reason::Reason;
 use muster_model::spec::ServiceSpec;
 
+use super::revisions;
 use super::{
     Refusal, event, job, platform, reason, refusals, security, traffic, unfit, unknown, volume_copy,
 };
+use crate::model::rollback::Scope;
 use crate::state::command::{Act, LogMeta, NewBlock, Rejected};
 use crate::state::secret_is_of;
 use crate::state::{Member, Phase, Removal, Rendering, Service, ServiceParent, State};
@@ -121,8 +123,11 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::Copy { member, copy, age } => volume_copy::set(state, name, *member, copy.clone(), *age, meta),
         Act::UseCopy { member, from } => volume_copy::take_over(state, name, *member, *from, meta),
         Act::Entry(entry) => super::entry::set(state, name, entry, meta),
-        Act::GoBack => go_back(state, name, None, meta),
-        Act::GoBackTo { revision } => go_back(state, name, Some(*revision), meta),
+        Act::GoBack => revisions::roll_back(state, name, None, Scope::default(), meta),
+        Act::GoBackTo { revision } => {
+            revisions::roll_back(state, name, Some(*revision), Scope::default(), meta)
+        }
+        Act::UndoDeploy { deploy, to } => revisions::undo_deploy(state, name, *deploy, *to, meta),
     }
 }
 
@@ -166,6 +171,9 @@ fn record(service: &mut Service, key: &str, value: &str) -> Result<(), Refusal> 
         return Err(unfit(&refusals::record_limit_exceeded(key)));
     }
     service.records.insert(key.to_owned(), value.to_owned());
+    if let Some(served) = service.served() {
+        service.history.mark_served(served.revision);
+    }
     Ok(())
 }
 
@@ -316,33 +324,5 @@ fn retire(
     row.pending = None;
     let about = row.slot.to_string();
     event(state, meta, &about, &reason::member_retired(id, why));
-    Ok(())
-}
-
-/// Safety of this order: the platform's spec changes with the service, so that the next `plan` shows the difference
-/// to the operator's file instead of hiding it.
-pub fn go_back(state: &mut State, name: &Name, to: Option<Revision>, meta: LogMeta) -> Result<(), Refusal> {
-    let row = service(state, name)?;
-    let found = to.map_or_else(|| row.previous.last_key_value(), |to| row.previous.get_key_value(&to));
-    let (target, spec) = found.ok_or_else(|| unfit(&refusals::no_such_earlier_revision(name)))?;
-    let (target, spec) = (*target, Arc::new(crate::model::claims::carried_over(spec, &row.spec)));
-    let served = row.served();
-    if row.pins.restore(target, row.revision.next(), served.as_ref()) {
-        platform::add_revision(row, &spec, meta.index);
-    } else {
-        platform::set_spec(row, &spec, meta.index);
-    }
-    let revision = row.revision;
-    row.rolled_back = Some(revision);
-    if let Some(platform) = &mut state.platform {
-        let mut whole = (*platform.spec).clone();
-        if let Some(written) = whole.services.get_mut(name) {
-            *written = (*spec).clone();
-            platform.spec = Arc::new(whole);
-            platform.spec_index = meta.index;
-        }
-    }
-    super::claims::refresh(state, meta);
-    event(state, meta, name.as_str(), &reason::spec_rolled_back(revision));
     Ok(())
 }

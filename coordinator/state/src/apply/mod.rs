@@ -25,6 +25,7 @@ mod platform_backup;
 mod primaries;
 mod reason;
 mod refusals;
+mod revisions;
 mod route_secrets;
 mod security;
 mod summary;
@@ -68,6 +69,7 @@ pub fn apply(state: &mut State, command: &Command, meta: LogMeta) -> Result<Repl
         return Ok(earlier);
     }
     let result = dispatch(state, command, meta);
+    revisions::record(state, command, meta);
     if let Some(actor) = &command.actor {
         let ending = result.as_ref().err().map(audited_refusals::ending).unwrap_or_default();
         let action = format!("{}{ending}", summary::of(&command.what));
@@ -121,6 +123,8 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::PinImage { service, revision, replaces, pin } => {
             images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?;
         }
+        Kind::Deploy { pins, commits } => revisions::deploy(state, pins, commits, meta)?,
+        Kind::Grant { key_digest, grant, .. } => security::grant(state, key_digest, grant),
         Kind::RaiseFormat { to } => raise_format(state, *to, meta),
         Kind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
         Kind::Service { service, seen, acts } => act_on_one(state, *seen, service, acts, meta)?,

@@ -57,7 +57,9 @@ pub fn start(
             | OperationKind::Remove
             | OperationKind::Drill(_) => false,
         };
-        let stuck = may_yield && holder.needs_operator.is_some() || super::supersedes(state, kind, holder);
+        let stuck = may_yield && holder.needs_operator.is_some()
+            || super::supersedes(state, kind, holder)
+            || interrupts_rollout(state, kind, holder);
         let stops = *kind == OperationKind::Stop
             && !holder.kind.swaps_data()
             && !matches!(holder.kind, OperationKind::Remove | OperationKind::Drill(_));
@@ -125,6 +127,14 @@ fn supersede(state: &mut State, id: OperationId, service: &Name, kind: &Operatio
         hold_failed_update(state, id);
     }
     end(state, id, Outcome::Cancelled, &reason::operation_superseded(kind.title()), meta);
+}
+
+/// An app can be rolled back at any step of a rollout, except during a migration.
+fn interrupts_rollout(state: &State, kind: &OperationKind, holder: &Operation) -> bool {
+    let is_app = state.services.get(&holder.service).is_some_and(|row| row.spec.kind.as_str() == "app");
+    let can_stop =
+        holder.kind.is_rollout() && !matches!(holder.step, Step::Job { .. } | Step::Procedure { .. });
+    state.format >= FORMAT_4 && matches!(kind, OperationKind::RollbackTo { .. }) && is_app && can_stop
 }
 
 fn takes_place(state: &State, service: &Name, kind: &OperationKind) -> bool {
@@ -196,8 +206,8 @@ fn begin(
             Ok(Vec::new())
         }
         OperationKind::Upgrade(_) => Ok(Vec::new()),
-        OperationKind::RollbackTo { revision } => {
-            acts::go_back(state, service, Some(*revision), meta)?;
+        OperationKind::RollbackTo { revision, scope } => {
+            super::revisions::roll_back(state, service, Some(*revision), *scope, meta)?;
             Ok(Vec::new())
         }
         OperationKind::Update => {

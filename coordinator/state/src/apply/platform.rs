@@ -141,6 +141,7 @@ pub fn new_service(spec: Arc<ServiceSpec>, index: LogIndex) -> Service {
         spec,
         revision: Revision(1),
         previous: BTreeMap::new(),
+        history: Default::default(),
         parent: None,
         internal: None,
         formed: false,

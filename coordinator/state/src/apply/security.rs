@@ -149,3 +149,9 @@ pub fn revoke(state: &mut State, serial: &str, why: &str, meta: LogMeta) -> Resu
     event(state, meta, &subject, &reason::certificate_revocation_recorded(serial, why));
     Ok(())
 }
+
+/// Also forgets the grants of keys that have no certificate any more.
+pub fn grant(state: &mut State, key_digest: &str, grant: &muster_model::view::Grant) {
+    state.grants.retain(|key, _| state.certificates.values().any(|row| row.key_digest == *key));
+    state.grants.insert(key_digest.to_owned(), grant.clone());
+}

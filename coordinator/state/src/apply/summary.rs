@@ -30,6 +30,13 @@ pub fn of(what: &Kind) -> String {
         }
         Kind::RestHost { host, .. } => format!("rest of host {host}"),
         Kind::PinImage { service, pin, .. } => format!("pin image {} of service {service}", pin.image),
+        Kind::Deploy { pins, .. } => {
+            format!("deploy {}", Vec::from_iter(pins.values().map(|pin| pin.image.as_str())).join(", "))
+        }
+        Kind::Grant { name, grant, .. } => format!(
+            "let {name} deploy {}",
+            Vec::from_iter(grant.services.iter().map(|it| it.as_str())).join(", ")
+        ),
         Kind::RaiseFormat { to } => format!("raise the state format to {to}"),
         Kind::RemoveRegistryLogin { registry } => format!("log out of registry {registry}"),
         Kind::ApplySpec { spec, yaml, at, .. } | Kind::ApplyPinnedSpec { spec, yaml, at, .. } => {

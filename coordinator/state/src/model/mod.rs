@@ -10,3 +10,4 @@ pub mod observed;
 pub mod procedure;
 pub mod program;
 pub mod roles;
+pub mod rollback;

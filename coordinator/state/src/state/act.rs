@@ -221,4 +221,11 @@ pub enum Act {
         /// The revision.
         revision: Revision,
     },
+    /// Returns to the image of a revision, unless the service has changed since a deploy. Only in state format 4.
+    UndoDeploy {
+        /// The deploy's log entry.
+        deploy: muster_model::ids::LogIndex,
+        /// The revision.
+        to: Revision,
+    },
 }

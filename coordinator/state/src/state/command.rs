@@ -177,6 +177,22 @@ pub enum CommandKind {
         /// By service.
         pins: BTreeMap<Name, Pin>,
     },
+    /// Gives apps new images, as one change. Only in state format 4.
+    Deploy {
+        /// By app.
+        pins: BTreeMap<Name, Pin>,
+        /// The commit that each was built from, if known.
+        commits: BTreeMap<Name, String>,
+    },
+    /// Sets the limits of a deployer's key. Only in state format 4.
+    Grant {
+        /// The deployer.
+        name: Name,
+        /// SHA-256 of its public key, hex.
+        key_digest: String,
+        /// The limits.
+        grant: muster_model::view::Grant,
+    },
     /// Records what an image name stands for in a revision, without a new revision.
     PinImage {
         /// The service.

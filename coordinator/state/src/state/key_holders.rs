@@ -8,7 +8,7 @@ use muster_model::view::OperatorView;
 use crate::state::{Certificate, State};
 
 /// Roles of people.
-const OPERATORS: [&str; 3] = ["admin", "operator", "viewer"];
+const OPERATORS: [&str; 4] = ["admin", "operator", "viewer", "deployer"];
 /// Characters of a key's digest that are shown.
 const KEY_SHOWN: usize = 16;
 
@@ -32,6 +32,7 @@ pub fn operators(state: &State) -> Vec<OperatorView> {
             serial: serial.clone(),
             expires: row.expires,
             revoked: row.revoked.clone(),
+            grant: state.grants.get(&row.key_digest).cloned(),
         };
         match keys.get_mut(row.key_digest.as_str()) {
             None => drop(keys.insert(&row.key_digest, fresh)),

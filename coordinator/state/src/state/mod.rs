@@ -11,6 +11,7 @@ pub mod drill_schedule;
 mod entry;
 mod fence;
 pub mod format;
+mod history;
 mod host;
 mod job;
 mod kept;
@@ -40,6 +41,8 @@ use muster_model::time::Timestamp;
 use muster_model::view::EventView;
 use serde::{Deserialize, Serialize};
 
+use crate::model::rollback::Scope;
+
 pub use backups::{
     AppPause, BackupAttempt, BackupChange, BackupRef, BackupRequest, BackupRun, Lineage, PauseStep,
     RunProgress, Runner, ServiceBackups, VerifyRequest, VerifyRun,
@@ -49,6 +52,7 @@ pub use ca::{CA_KEY, CaFollower, CaRotation, CaRow};
 pub use check::Violation;
 pub use entry::{DnsChallenge, Entry};
 pub use fence::{Fence, FenceChange, FenceStage, FenceTimes};
+pub use history::{Creation, History, RevisionRecord};
 pub use host::{Host, Impaired, Liveness, Silence};
 pub use job::{JobChange, JobResult, JobRun, JobState, NextRun, RunEnd, Trigger};
 pub use kept::{KEPT_MAX, KeptSet};
@@ -151,6 +155,9 @@ pub struct State {
     pub tokens: BTreeMap<String, TokenRow>,
     /// Issued certificates by serial, until they have expired.
     pub certificates: BTreeMap<String, Certificate>,
+    /// The limits of deployers, by the digest of their key.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub grants: BTreeMap<String, muster_model::view::Grant>,
     /// Names of the coordinators by their number; who is one, Raft knows.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub coordinators: BTreeMap<u64, Name>,
@@ -171,6 +178,19 @@ pub struct State {
 }
 
 impl State {
+    /// A service's spec after a rollback to an earlier revision.
+    #[must_use]
+    pub fn restored(
+        &self,
+        name: &Name,
+        to: muster_model::ids::Revision,
+        scope: Scope,
+    ) -> Option<muster_model::spec::ServiceSpec> {
+        let row = self.services.get(name)?;
+        let scope = if self.format < format::FORMAT_4 { Scope::All } else { scope };
+        Some(scope.restored(row.previous.get(&to)?, &row.spec))
+    }
+
     /// The spec in force.
     #[must_use]
     pub fn spec(&self) -> Option<&Arc<PlatformSpec>> {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::drill::{DrillProgress, DrillSpec, DrillStep};
 use crate::model::procedure::{Procedure, ProcedureProgress};
+use crate::model::rollback::Scope;
 
 /// Tries of one step before an operator is asked.
 pub const ATTEMPTS_MAX: u32 = 5;
@@ -33,6 +34,9 @@ pub enum OperationKind {
     RollbackTo {
         /// The revision whose spec becomes the newest one.
         revision: Revision,
+        /// How much of it.
+        #[serde(default, skip_serializing_if = "Scope::is_default")]
+        scope: Scope,
     },
     /// Moves the leading role.
     Switchover {

@@ -7,7 +7,7 @@ use muster_model::ids::{HostId, LogIndex, Name, OperationId, Revision};
 use muster_model::spec::ServiceSpec;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Fence, FenceTimes, JobState, Pins, Primaries};
+use super::{Entry, Fence, FenceTimes, History, JobState, Pins, Primaries};
 
 /// Earlier specs kept for a rollback.
 pub const PREVIOUS_KEPT: usize = 10;
@@ -68,6 +68,9 @@ pub struct Service {
     pub revision: Revision,
     /// Earlier revisions: the last [`PREVIOUS_KEPT`] and the [`Served`] one.
     pub previous: BTreeMap<Revision, Arc<ServiceSpec>>,
+    /// Who created its revisions, and which of them served. Empty for a child service.
+    #[serde(default, skip_serializing_if = "History::is_empty")]
+    pub history: History,
     /// Absent for a service that the operator wrote.
     pub parent: Option<ServiceParent>,
     /// Made for the length of one drill; not shown, not in the spec.
@@ -144,6 +147,12 @@ impl Service {
         if self.cleared.len() > PREVIOUS_KEPT + 1 {
             self.cleared.pop_first();
         }
+    }
+
+    /// The pinned content of a revision's `image`.
+    #[must_use]
+    pub fn content_at(&self, revision: Revision) -> Option<&muster_model::image::pin::Content> {
+        self.pins.get(self.spec_at(revision)?.image()?, revision)
     }
 
     /// The spec of a revision, present or kept.

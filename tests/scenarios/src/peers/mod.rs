@@ -2,6 +2,7 @@
 //! one machine and take turns.
 
 mod databases;
+pub mod deploy;
 pub mod direct;
 mod engines;
 pub mod failover;
@@ -9,6 +10,7 @@ pub mod idle;
 mod muster;
 mod patroni;
 pub mod pgbackrest;
+pub mod rsync;
 mod swarm;
 pub mod traefik;
 

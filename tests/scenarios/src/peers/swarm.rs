@@ -13,12 +13,12 @@ use crate::platform::{Platform, exec};
 
 const SERVICE: &str = "bench";
 /// As ours: members of one network, which reach each other on all hosts by name.
-const NETWORK: &str = "bench-net";
+pub const NETWORK: &str = "bench-net";
 const CALL: Duration = Duration::from_secs(60);
 
 /// The swarm.
 pub struct Swarm {
-    testbed: Testbed,
+    pub testbed: Testbed,
     fleet: Fleet,
 }
 
@@ -33,7 +33,7 @@ impl Swarm {
         Ok(swarm)
     }
 
-    fn manager(&self, words: &[&str]) -> Result<String> {
+    pub fn manager(&self, words: &[&str]) -> Result<String> {
         self.fleet.hosts[0].docker(words, CALL)
     }
 

@@ -117,7 +117,7 @@ pub fn roll_back_failed_settings(turn: &Turn<'_>) -> Option<Advance> {
     }
     let back = rollback_of(turn.state, name);
     let revision = match back {
-        OperationKind::RollbackTo { revision } => revision,
+        OperationKind::RollbackTo { revision, .. } => revision,
         _ => *service.previous.keys().next_back()?,
     };
     let check = settings::check_of(service)?;

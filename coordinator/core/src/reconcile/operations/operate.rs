@@ -11,8 +11,8 @@ use super::reason::{step as reason, update};
 use super::replace::COPY_SPAN;
 use super::step::{Turn, gets_revision};
 use super::{
-    check, confirm, drill, host_loss, prepare, procedure, redundancy, replace, restart, rollout, stop, surge,
-    switchover,
+    check, confirm, deploy, drill, host_loss, prepare, procedure, redundancy, replace, restart, rollout,
+    stop, surge, switchover,
 };
 use crate::apply::apply;
 use crate::facts::{jobs, kind_of, prerequisites, service_facts, settings};
@@ -249,6 +249,7 @@ fn dispatch(turn: &Turn<'_>) -> Option<Advance> {
     }
     match (&turn.operation.step, &turn.operation.kind) {
         _ if is_overtaken(turn, &facts) => Some(turn.to(Step::Choose, None, update::prerequisites_changed())),
+        _ if let Some(failed) = deploy::crash_loop(turn) => Some(failed),
         (Step::Surge { member, good_since }, _) => surge::watch(turn, *member, *good_since),
         (Step::Accounts { revision }, _) => prepare::await_accounts(turn, *revision, facts.revision),
         (Step::Check { revision }, _) => check::await_verdict(turn, *revision),
@@ -325,6 +326,9 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
     }
     if prerequisites::are_pending(turn.state, facts.name) {
         return prepare::prepare(turn, facts.revision);
+    }
+    if let Some(why) = deploy::awaited_migration(turn) {
+        return turn.show(&why);
     }
     if let ControlFlow::Break(wait) = surge::await_departures(turn, facts.name) {
         return wait;

@@ -3,10 +3,11 @@
 use muster_model::ids::{Name, Revision};
 use muster_model::spec::{RouteSpec, ServiceSpec};
 
-use crate::facts::{growth, kind_of, references, settings};
+use crate::facts::{growth, kind_of, references, revisions, settings};
 use crate::kind::Problem;
 use crate::kinds::gateway::routes;
 use crate::model::claims;
+use crate::model::rollback::Scope;
 use crate::state::{Member, OperationKind, SERVED_IMAGE, Service, State};
 
 /// The setting for the image of a child service, which keeps its image if it cannot be downgraded; see `expand`.
@@ -27,7 +28,7 @@ pub fn rollback_of(state: &State, service: &Name) -> OperationKind {
     let own_change = accepted.find(|(_, spec)| !claims::differ_only_in_claims(spec, &row.spec));
     let usual = match own_change {
         Some((&revision, _)) if Some(&revision) != row.previous.keys().next_back() => {
-            OperationKind::RollbackTo { revision }
+            OperationKind::RollbackTo { revision, scope: Scope::default() }
         }
         _ => usual,
     };
@@ -45,18 +46,13 @@ pub fn rollback_of(state: &State, service: &Name) -> OperationKind {
         return usual;
     }
     let last = served.into_iter().filter(|revision| row.previous.contains_key(revision)).max();
-    last.map_or(usual, |revision| OperationKind::RollbackTo { revision })
+    last.map_or(usual, |revision| OperationKind::RollbackTo { revision, scope: Scope::default() })
 }
 
 /// Why a rollback is refused, for example because an older server may be unable to read data that a newer one wrote.
 #[must_use]
 pub fn rollback_refusal(state: &State, service: &Name, kind: &OperationKind) -> Option<String> {
-    let row = state.services.get(service).filter(|row| row.rolled_back != Some(row.revision))?;
-    let to = match kind {
-        OperationKind::Rollback => row.previous.values().next_back()?,
-        OperationKind::RollbackTo { revision } => row.previous.get(revision)?,
-        _ => return None,
-    };
+    let (row, to) = (state.services.get(service)?, &revisions::restored_by(state, service, kind)?);
     let refused = growth::rollback_refusal(state, service, to)
         .or_else(|| unreadable(service, row, to))
         .or_else(|| irrevocable(state, service, row, to));

@@ -128,18 +128,16 @@ impl<'a> Turn<'a> {
         self.now.since(deadline) > Millis(LEADERLESS_AFTER.0 + self.policy().soak.0.0)
     }
 
-    /// Fails the step. An update rolls back automatically if its spec says so; otherwise the operation pauses.
+    /// Fails the step. A deploy rolls back automatically, and an update if its spec says so; otherwise the operation pauses.
     pub fn fail(&self, why: &Reason) -> Advance {
         let may_roll_back = self.operation.kind == OperationKind::Update
             && self.policy().on_failure == OnFailure::Rollback
             && self.brings_revision()
-            // No rollback if the previous revision never served or cannot read the data, or if only unavailable hosts
-            // are at fault.
-            && rollback_of(self.state, self.root()) == OperationKind::Rollback
-            && self.can_roll_back()
-            && !only_hosts_miss(self.state, self.root());
-        if may_roll_back {
-            let acts = vec![(self.root().clone(), vec![Act::GoBack])];
+            // No rollback if the previous revision never served or cannot read the data.
+&& rollback_of(self.state, self.root()) == OperationKind::Rollback && self.can_roll_back();
+        let acts = super::deploy::undo(self)
+            .or_else(|| may_roll_back.then(|| vec![(self.root().clone(), vec![Act::GoBack])]));
+        if let Some(acts) = acts.filter(|_| !only_hosts_miss(self.state, self.root())) {
             return Advance {
                 acts,
                 result: self.evidence(),

@@ -18,8 +18,18 @@ const SCHEDULE_LEN_MAX: usize = 256;
 /// Schedules are tried from here, 2024-01-01, so that validation needs no clock.
 const TRIAL_TIME: Timestamp = Timestamp(1_704_067_200_000);
 /// The settings of an app that concern only its replicas.
-const NOT_INHERITED: [&str; 9] =
-    ["per_host", "metrics", "command", "depends_on", "jobs", "ports", "probe", "replicas", "standby"];
+const NOT_INHERITED: [&str; 10] = [
+    "build",
+    "per_host",
+    "metrics",
+    "command",
+    "depends_on",
+    "jobs",
+    "ports",
+    "probe",
+    "replicas",
+    "standby",
+];
 
 /// When a job without a schedule runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]

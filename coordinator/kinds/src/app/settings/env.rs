@@ -51,12 +51,12 @@ pub fn normalized(env: &Value) -> Map<String, Value> {
 }
 
 /// A switch such as `ALLOW_EMPTY_PASSWORD=yes` holds no secret.
-fn is_boolean(value: &str) -> bool {
+pub fn is_boolean(value: &str) -> bool {
     ["true", "false", "yes", "no"].contains(&value.to_ascii_lowercase().as_str())
 }
 
 /// Whether a variable of this name is there to hold a secret itself (`..._FILE` names a file with it).
-fn holds_secret(name: &str) -> bool {
+pub fn holds_secret(name: &str) -> bool {
     let name = name.to_ascii_uppercase();
     ["PASSWORD", "PASSWD", "SECRET", "TOKEN", "PRIVATE_KEY", "API_KEY", "ACCESS_KEY", "SECRET_KEY"]
         .iter()

@@ -1,5 +1,6 @@
 //! Parses and validates the settings of an `app`. Each subject has a module of its own.
 
+mod build;
 pub mod command;
 mod container;
 pub mod env;
@@ -121,6 +122,7 @@ impl Settings {
         super::jobs::Rollout::from_fields(fields, platform);
         crate::tracing::app::read(fields);
         metrics::check_metrics(fields);
+        build::check_build(fields);
         let mut mounts = Mounts::default();
         let mut files = read_files(fields, &mut mounts, check);
         files.extend(read_secrets(fields, &mut mounts, platform));
@@ -229,7 +231,8 @@ fn check_references(fields: &mut Fields<'_>, key: &str, text: &str, scope: &Scop
 
 fn read_image(fields: &mut Fields<'_>) -> String {
     let help = "write name:tag of an image in a registry or on a host";
-    let image: String = fields.required("image", help).unwrap_or_default();
+    // With `build`, it is filled in when the file is read.
+    let image: String = fields.required_unless("image", "build", help).unwrap_or_default();
     if fields.has("image") && !parts::image_is_good(&image) {
         fields.problem("image", "invalid image name", help);
     }

@@ -3,9 +3,9 @@
 mod bind;
 mod entry;
 mod imported;
-mod large_volume;
+
 mod visitor;
-mod volumes;
+pub mod volumes;
 
 use std::time::Duration;
 
@@ -50,16 +50,6 @@ pub const SCENARIOS: &[Scenario] = &[
         act: volumes::upkeep,
     },
     Scenario {
-        name: "volume-large",
-        what: "measures the move of 2 GB in 100,000 files beside plain rsync, and the freeze of a standby pass",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
-        runs: 1,
-        medians: &[("ratio_after_10_s", 1.2), ("pause_s", 10.0)],
-        act: large_volume::run,
-    },
-    Scenario {
         name: "site-floating",
         what: "imported WordPress and SQLite apps on a floating address survive the loss of each host, and a partition",
         tier: Tier::Full,
@@ -81,10 +71,10 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-const SOON: Duration = Duration::from_secs(180);
+pub const SOON: Duration = Duration::from_secs(180);
 
 /// The host and the container of a service's first member.
-fn place_of(platform: &Platform, service: &str) -> Result<(Host, String)> {
+pub fn place_of(platform: &Platform, service: &str) -> Result<(Host, String)> {
     let view = platform.wait_healthy(service, SOON)?;
     let member = view.members.iter().find(|member| member.ready).context("no ready member")?;
     let host = platform.testbed.host(member.host.as_str())?;
@@ -92,13 +82,13 @@ fn place_of(platform: &Platform, service: &str) -> Result<(Host, String)> {
 }
 
 /// Runs a script in that container.
-fn shell(platform: &Platform, service: &str, script: &str) -> Result<String> {
+pub fn shell(platform: &Platform, service: &str, script: &str) -> Result<String> {
     let (host, name) = place_of(platform, service)?;
     host.docker(&["exec", &name, "sh", "-ec", script], SOON)
 }
 
 /// Waits for a standby copy that shows a later instant than the present one.
-fn fresh_standby(platform: &Platform, service: &str) -> Result<StandbyView> {
+pub fn fresh_standby(platform: &Platform, service: &str) -> Result<StandbyView> {
     let now = crate::clock::now_ms();
     wait("a fresh standby copy", 3 * SOON, || {
         let standby = platform.service(service)?.standby.pop().context("no standby")?;

@@ -1,5 +1,6 @@
 //! Runs the commands of docs/getting-started/tutorial.md, and checks after each step what a visitor sees.
 
+mod deploys;
 mod page;
 mod reader;
 
@@ -28,14 +29,31 @@ pub const TUTORIAL: Scenario = Scenario {
     images: &["backup", "backup-postgres-17", "traefik"],
     runs: 1,
     medians: &[],
-    act: run,
+    act: |platform| with_app(platform, rest),
 };
+
+pub const DEPLOYS: Scenario = Scenario {
+    name: "tutorial-deploys",
+    what: "twenty deploys of the tutorial's app under load, five of them broken, fail no request and leave few images",
+    images: &["traefik"],
+    act: |platform| with_app(platform, deploys::run),
+    ..TUTORIAL
+};
+
+/// The tutorial's platform once the app serves.
+struct Site<'a> {
+    platform: &'a Platform,
+    reader: Reader<'a>,
+    pebble: Pebble,
+    repository: Repository,
+    hosts: [Ipv4Addr; 3],
+}
 
 const SOON: Duration = Duration::from_secs(90);
 const ONE_NOTE: &str = "My notes\nfirst note\n";
 const TWO_NOTES: &str = "My notes\nfirst note\nsecond note\n";
 
-fn run(platform: &Platform) -> Result<Value> {
+fn with_app(platform: &Platform, then: fn(Site<'_>) -> Result<Value>) -> Result<Value> {
     let testbed = seeded_testbed(platform)?;
     let booted = step("three empty hosts", || testbed.up(3))?;
     let hosts = [0, 1, 2].map(|index| booted[index].address());
@@ -57,6 +75,10 @@ fn run(platform: &Platform) -> Result<Value> {
     reader.follow("Deploy the app")?;
     serves(&pebble, &hosts, "Notes\n")?;
     ends_with(&reader.follow("Deploy the app")?, "saved\nNotes\nfirst note\n")?;
+    then(Site { platform, reader, pebble, repository, hosts })
+}
+
+fn rest(Site { platform, mut reader, pebble, repository, hosts }: Site<'_>) -> Result<Value> {
     ends_with(&reader.follow("Deploy a new version")?, ONE_NOTE)?;
     serves(&pebble, &hosts, ONE_NOTE)?;
 

@@ -13,12 +13,9 @@ use tempfile::TempDir;
 
 use super::page::Block;
 use crate::clock::step;
-use crate::scenarios::install::provision::{collect_binaries, succeeded};
+use crate::scenarios::install::provision::{checkout, collect_binaries, succeeded};
 
-const APP: &str = include_str!("../../../../../../deploy/examples/notes/app.py");
-const DOCKERFILE: &str = include_str!("../../../../../../deploy/examples/notes/Dockerfile");
-/// Replaces the Dockerfile's `base` stage, which needs Docker Hub and PyPI. It has Python and psycopg for Patroni.
-const BASE: &str = "muster-cache/postgres-17";
+const EXAMPLE: &str = "deploy/examples/notes/.";
 /// Answers the prompts, for which there is no terminal.
 const PRELUDE: &str = r#"muster() { "$MUSTER_BIN_DIR/muster" --yes "$@"; }"#;
 
@@ -34,13 +31,15 @@ pub struct Reader<'a> {
 impl<'a> Reader<'a> {
     pub fn new(testbed: &'a Testbed, blocks: VecDeque<Block>) -> Result<Self> {
         let (builder, project) = (Builder::start(testbed.config())?, tempfile::tempdir()?);
-        // Unlike a name, an id is never pulled.
-        let base =
-            succeeded(&mut builder.docker_command(&["image", "inspect", "--format", "{{.Id}}", BASE]))?;
+        succeeded(Command::new("cp").arg("-r").arg(checkout()?.join(EXAMPLE)).arg(project.path()))?;
+        // The `base` stage needs Docker Hub.
+        let dockerfile = fs::read_to_string(project.path().join("Dockerfile"))?;
         let (_, stage) =
-            DOCKERFILE.split_once("\nFROM base\n").context("the Dockerfile has no base stage")?;
-        fs::write(project.path().join("Dockerfile"), format!("FROM {}\n{stage}", base.trim()))?;
-        fs::write(project.path().join("app.py"), APP)?;
+            dockerfile.split_once("\nFROM base\n").context("the Dockerfile has no base stage")?;
+        fs::write(
+            project.path().join("Dockerfile"),
+            format!("FROM {}\n{stage}", builder.image_id(testbed.config(), "django")?),
+        )?;
         let (binaries, home) = (collect_binaries(testbed)?, tempfile::tempdir()?);
         Ok(Self { testbed, blocks, builder, binaries, home, project })
     }
@@ -71,18 +70,22 @@ impl<'a> Reader<'a> {
                 .open(self.file("platform.yaml"))?
                 .write_all(block.yaml.as_bytes())?;
         }
+        step(&block.heading, || succeeded(&mut self.shell(&block.script)))
+    }
+
+    pub fn shell(&self, script: &str) -> Command {
         let mut shell = Command::new("bash");
-        shell.args(["-euxo", "pipefail", "-c"]).arg(format!("{PRELUDE}\n{}", block.script));
+        shell.args(["-euxo", "pipefail", "-c"]).arg(format!("{PRELUDE}\n{script}"));
         shell.current_dir(self.project.path()).env_clear().envs(self.builder.environment().iter().cloned());
         shell.env("PATH", self.testbed.ssh().path()).env("HOME", self.home.path());
         shell.env("MUSTER_BIN_DIR", &self.binaries);
-        step(&block.heading, || succeeded(&mut shell))
+        shell
     }
 
-    /// Fails if a block was not run, and removes the app's images from the shared Docker Engine.
+    /// Fails if a block was not run.
     pub fn finish(self) -> Result<()> {
         let left: Vec<&str> = self.blocks.iter().map(|block| block.script.as_str()).collect();
         ensure!(left.is_empty(), "these blocks were not run: {left:?}");
-        succeeded(&mut self.builder.docker_command(&["image", "rm", "notes:1", "notes:2"])).map(drop)
+        Ok(())
     }
 }

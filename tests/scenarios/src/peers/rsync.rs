@@ -3,18 +3,21 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use muster_bench::rounds::{Measure, report};
 use muster_testbed::Host;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::volumes::{STANDBY, WRITER};
-use super::{SOON, fresh_standby, place_of, shell};
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
+use crate::scenarios::site::volumes::{STANDBY, WRITER};
+use crate::scenarios::site::{SOON, fresh_standby, place_of, shell};
 use crate::specs;
 
 const DIGEST: &str = "cd /data; find tree -type f | sort | xargs cat | md5sum";
 
-pub fn run(platform: &Platform) -> Result<Value> {
+/// Returns the number of missed targets.
+pub fn beside_rsync(platform: &Platform) -> Result<usize> {
+    platform.up()?;
     let apply = |more| platform.apply(&specs::platform(&platform.settings, &[WRITER.to_owned() + more]));
     // Each directory has 1,000 files of 20 kB.
     let fill = |range: &str| {
@@ -42,10 +45,14 @@ pub fn run(platform: &Platform) -> Result<Value> {
         .trim()
         .parse()?;
     let large = step("their standby", || apply(STANDBY).and_then(|_| freeze()))?;
-    Ok(json!({
-        "move_s": moved, "rsync_s": plain, "ratio_after_10_s": (moved - 10.0) / plain, "pause_s": pause,
-        "freeze_10000_ms": small, "freeze_100000_ms": large,
-    }))
+    println!(
+        "{}",
+        json!({ "move_s": moved, "pause_s": pause, "freeze_10000_ms": small, "freeze_100000_ms": large })
+    );
+    platform.testbed.down(false, false)?;
+    let measure =
+        Measure { pairs: vec![(moved - 10.0, plain)], ..Measure::new("move less 10 s, s", 1.2, false) };
+    Ok(report(&[measure], "RSYNC")? + usize::from(pause > 10.0))
 }
 
 /// The host of the volume, and its directory there.

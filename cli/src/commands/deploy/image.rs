@@ -1,0 +1,126 @@
+//! Builds an app's image with this machine's Docker, and sends it to hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::process::Stdio;
+
+use anyhow::Result;
+use muster_model::ids::Name;
+use muster_model::image::PushState;
+use muster_model::spec::{BuildSpec, Span};
+use tokio::process::Command;
+
+use crate::client::Client;
+use crate::console::Console;
+use crate::exit::{Exit, Failure};
+use crate::images::docker;
+use crate::images::transfer::{self, Delivered, Target};
+use crate::output::clean;
+
+/// An image in this machine's Docker.
+#[derive(Clone)]
+pub struct Built {
+    pub id: String,
+    pub commit: Option<String>,
+}
+
+/// The one architecture of the hosts that may run an app.
+pub fn architecture<'a>(app: &Name, hosts: &'a BTreeMap<Name, String>) -> Result<&'a str, Failure> {
+    match Vec::from_iter(hosts.values().collect::<BTreeSet<_>>())[..] {
+        [one] => Ok(one),
+        [] => Err(Failure::new(Exit::Error, format!("no host that may run {app} is up"))
+            .hint("see `muster status`")),
+        _ => Err(Failure::new(
+            Exit::Error,
+            format!("the hosts that may run {app} have different architectures"),
+        )
+        .hint("limit it to one with `place`")),
+    }
+}
+
+/// Builds the image. It keeps one tag for each app, so that Docker keeps its cache and `docker image prune` removes older ones.
+pub async fn build(
+    console: &Console,
+    app: &Name,
+    directory: &Path,
+    spec: &BuildSpec,
+    architecture: &str,
+) -> Result<Built> {
+    let written = spec.context.as_deref().unwrap_or(".");
+    let local = (!written.contains("://") && !written.starts_with("git@")).then(|| directory.join(written));
+    let id_file = tempfile::tempdir()?;
+    let id_path = id_file.path().join("id");
+    let mut arguments = vec![
+        "build".to_owned(),
+        format!("--platform=linux/{architecture}"),
+        format!("--tag={}", muster_model::spec::deployed_image(app, "latest")),
+        format!("--iidfile={}", id_path.display()),
+    ];
+    arguments.extend(
+        spec.dockerfile
+            .iter()
+            .map(|file| format!("--file={}", local.clone().unwrap_or_default().join(file).display())),
+    );
+    arguments.extend(spec.target.iter().map(|target| format!("--target={target}")));
+    arguments.extend(spec.args.iter().map(|(name, value)| format!("--build-arg={name}={value}")));
+    arguments.extend(spec.options.iter().cloned());
+    arguments.extend([
+        "--".to_owned(),
+        local.as_ref().map_or_else(|| written.to_owned(), |path| path.display().to_string()),
+    ]);
+    let commit = match &local {
+        Some(path) => commit(path).await,
+        None => None,
+    };
+    console.note(format!("Building {app}"));
+    docker::run(console, app.as_str(), &arguments, None, "nothing was deployed").await?;
+    // Another build may have moved the tag. But with the containerd store, some builders report an ID that Docker does not know.
+    let id = match existing(std::fs::read_to_string(id_path)?.trim()).await {
+        Ok(built) => built.id,
+        Err(_) => existing(&muster_model::spec::deployed_image(app, "latest")).await?.id,
+    };
+    Ok(Built { id, commit })
+}
+
+/// An image that was built or pulled before.
+pub async fn existing(image: &str) -> Result<Built, Failure> {
+    let id = output(Command::new("docker").args(["image", "inspect", "--format={{.Id}}", "--", image])).await;
+    let missing = || {
+        Failure::new(Exit::Error, format!("this machine's Docker has no image {image}"))
+            .hint("build it, or run `docker pull`")
+    };
+    Ok(Built { id: id.ok_or_else(missing)?, commit: None })
+}
+
+async fn commit(directory: &Path) -> Option<String> {
+    let git =
+        async |arguments: &[&str]| output(Command::new("git").current_dir(directory).args(arguments)).await;
+    let commit = git(&["rev-parse", "--short=12", "HEAD"]).await?;
+    Some(if git(&["status", "--porcelain", "."]).await?.is_empty() { commit } else { commit + "-dirty" })
+}
+
+async fn output(command: &mut Command) -> Option<String> {
+    let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await.ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// Sends an image under this name. A host that fails gets a copy from another when it needs one.
+pub async fn send(
+    client: &Client,
+    console: &Console,
+    (id, name): (&str, &str),
+    hosts: &BTreeMap<Name, String>,
+    timeout: Span,
+) -> Result<Delivered> {
+    let target = Target { hosts: hosts.keys().cloned().collect(), timeout, build: None, brief: true };
+    let delivered = transfer::deliver(client, console, id, name, &target).await?;
+    let failed = delivered.view.hosts.iter().filter(|host| host.state == PushState::Failed);
+    let failed: Vec<String> =
+        failed.map(|host| format!("{} did not get {name}: {}", host.host, clean(&host.text))).collect();
+    if failed.len() == delivered.view.hosts.len() {
+        return Err(Failure::new(Exit::Error, failed.join("\n  ")).hint("nothing was deployed").into());
+    }
+    failed.iter().for_each(|line| console.note(format!("warning: {line}")));
+    console.note(format!("Sent {} KiB for {name}", delivered.sent_bytes.div_ceil(1024)));
+    Ok(delivered)
+}

@@ -1,0 +1,105 @@
+//! A service's revisions, rollbacks, and the live spec.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::ChangeView;
+use crate::ids::{LogIndex, Name, Revision};
+use crate::time::Timestamp;
+
+/// What created a revision.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "cause", rename_all = "snake_case")]
+pub enum RevisionCause {
+    /// `muster apply`, or a command that changes a setting.
+    #[default]
+    Change,
+    /// `muster deploy`.
+    Deploy,
+    /// A rollback.
+    Rollback {
+        /// The revision that it returned to.
+        to: Revision,
+    },
+}
+
+/// One revision of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevisionView {
+    /// Its number.
+    pub revision: Revision,
+    /// The log entry that created it; absent before 0.3.0.
+    pub index: Option<LogIndex>,
+    /// When it was created.
+    pub at: Option<Timestamp>,
+    /// Who created it.
+    pub actor: Option<String>,
+    /// What created it.
+    #[serde(flatten)]
+    pub cause: RevisionCause,
+    /// Its setting `image`.
+    pub image: Option<String>,
+    /// The commit that the image was built from.
+    pub commit: Option<String>,
+    /// Whether a member stayed ready for the soak time; absent if that was not recorded.
+    pub served: Option<bool>,
+    /// Whether a rollback undid it.
+    pub reverted: bool,
+    /// Whether its spec is still stored, which a rollback needs.
+    pub restorable: bool,
+    /// The fields that differ from the revision before, if both are stored.
+    pub changed: Vec<String>,
+}
+
+/// The revisions of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryView {
+    /// Newest first.
+    pub revisions: Vec<RevisionView>,
+    /// Whether every reachable member has the newest revision, and that has served.
+    pub rolled_out: bool,
+    /// Whether the update to the newest revision was cancelled.
+    pub held: bool,
+    /// Whether it is an app with `build`.
+    pub deployable: bool,
+    /// The hosts that may run its members and are up, each with its architecture.
+    pub hosts: BTreeMap<Name, String>,
+}
+
+/// What a rollback would do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RollbackView {
+    /// The newest revision.
+    pub from: Revision,
+    /// The revision to return to; absent if no new revision is created.
+    pub to: Option<Revision>,
+    /// An unfinished rollback is resumed.
+    pub resumes: bool,
+    /// The fields that change.
+    pub changes: Vec<ChangeView>,
+    /// What stays, and the options that would change it.
+    pub notes: Vec<String>,
+}
+
+/// The spec in force.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpecView {
+    /// The last applied file, with its variables filled in.
+    pub applied: String,
+    /// That file with the changes that commands have made since.
+    pub live: serde_json::Value,
+    /// Those changes.
+    pub drift: Vec<ChangeView>,
+    /// The images of the apps with `build`, which `apply` keeps.
+    pub deployed: BTreeMap<Name, String>,
+}
+
+/// The limits of a deployer's key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    /// The apps that it may deploy.
+    pub services: BTreeSet<Name>,
+    /// When its access ends.
+    pub expires: Timestamp,
+}

@@ -1,0 +1,68 @@
+//! What distinguishes the rollout of a deploy: its apps share their migrations, and all are rolled back if one fails.
+
+use muster_model::ids::{LogIndex, Name};
+use muster_model::reason::Reason;
+
+use super::reason::update as reason;
+use super::step::Turn;
+use crate::facts::{prerequisites, revisions};
+use crate::model::rollback::Scope;
+use crate::reconcile::members::dependencies::{due_jobs, unmet};
+use crate::state::Service;
+use crate::state::command::{Act, Advance};
+
+/// A new member that has been restarted this often is not given the rest of its deadline.
+const RESTARTS_MAX: u32 = 3;
+
+/// The deploy that this operation rolls out.
+fn deploy_of(turn: &Turn<'_>) -> Option<LogIndex> {
+    let row =
+        turn.state.services.get(&turn.operation.service).filter(|_| turn.operation.kind.is_rollout())?;
+    // A later update at the same revision, as for a new secret, is not part of it.
+    let mut members = turn.state.members_of(&turn.operation.service).into_values();
+    let is_unfinished = !turn.operation.todo.is_empty()
+        || revisions::has_served(row, row.revision) != Some(true)
+        || members.any(|(_, member)| super::step::gets_revision(member));
+    row.history.deploy(row.revision).filter(|_| is_unfinished)
+}
+
+fn apps<'a>(turn: &Turn<'a>, deploy: LogIndex) -> impl Iterator<Item = (&'a Name, &'a Service)> {
+    turn.state.services.iter().filter(move |(_, row)| row.history.deploy(row.revision) == Some(deploy))
+}
+
+/// The acts that return the deploy's apps to their previous images; absent if this app has none that served.
+pub fn undo(turn: &Turn<'_>) -> Option<Vec<(Name, Vec<Act>)>> {
+    let deploy = deploy_of(turn)?;
+    let one = |(name, row): (&Name, &Service)| {
+        let to = revisions::last_good(turn.state, name, row.revision, Scope::Image)?;
+        Some((name.clone(), vec![Act::UndoDeploy { deploy, to }]))
+    };
+    let acts: Vec<_> = apps(turn, deploy).filter_map(one).collect();
+    acts.iter().any(|(name, _)| *name == turn.operation.service).then_some(acts)
+}
+
+/// Fails the deploy early if its new member keeps exiting.
+pub fn crash_loop(turn: &Turn<'_>) -> Option<Advance> {
+    deploy_of(turn)?;
+    let member = turn
+        .state
+        .members
+        .get(&turn.operation.awaited_member()?)
+        .filter(|member| member.pending.is_none())?;
+    let is_newest =
+        member.rendering.as_ref()?.revision == turn.state.services.get(&member.slot.service)?.revision;
+    let seen = member.seen().filter(|seen| is_newest && !seen.running && seen.restarts >= RESTARTS_MAX)?;
+    Some(turn.fail(&reason::crash_loop(&member.slot, &seen.detail)))
+}
+
+/// Waits for the migration of another app of the deploy, unless that one is waiting for the deploy itself.
+pub fn awaited_migration(turn: &Turn<'_>) -> Option<Reason> {
+    let (state, deploy) = (turn.state, deploy_of(turn)?);
+    let is_deployed = |name: &Name| apps(turn, deploy).any(|(other, _)| other == name);
+    apps(turn, deploy).find_map(|(name, row)| {
+        let migrates = !row.stopped
+            && prerequisites::are_pending(state, name)
+            && !unmet(state, name, turn.now).is_some_and(|(dependency, _)| is_deployed(&dependency));
+        due_jobs(state, name).first().filter(|_| migrates).map(reason::awaiting_migration)
+    })
+}

@@ -1,0 +1,167 @@
+//! Deploys, the history of revisions, and what a rollback restores.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use muster_model::ids::Revision;
+use muster_model::image::pin::Content;
+use muster_model::image::query::Pin;
+use muster_model::spec::ServiceSpec;
+use serde_json::{Value, json};
+
+use super::runs::{images, is_at};
+use super::{World, name};
+use crate::model::rollback::Scope;
+use crate::query::spec_file::{Options, parse_with};
+use crate::query::{live_spec, revisions};
+use crate::state::OperationKind;
+use crate::state::command::CommandKind;
+
+const SPEC: &str = "muster: 1\nplatform: demo\nservices:
+  edge: { kind: gateway }
+  worker: { kind: app, build: ., update: { deadline: 20s } }
+  web:
+    kind: app
+    build: .
+    replicas: 2
+    update: { deadline: 20s }
+    jobs: { migrate: { command: migrate, run: before-rollout } }
+    routes: [{ host: shop.example.com, port: 3000 }]
+";
+
+fn apply(world: &mut World, yaml: &str) {
+    let options = Options { present: world.state.spec().map(AsRef::as_ref), ..Options::default() };
+    let spec = Arc::new(parse_with(yaml, &options).unwrap().spec);
+    world.must(CommandKind::ApplySpec { spec, yaml: yaml.into(), at: None });
+}
+
+fn deploy(world: &mut World, web: &str, worker: &str) {
+    let pin = |image: &str| Pin {
+        image: image.to_owned(),
+        content: Content::Local { fingerprint: image.to_owned(), architecture: "amd64".to_owned() },
+    };
+    let pins = BTreeMap::from([(name("web"), pin(web)), (name("worker"), pin(worker))]);
+    world.must(CommandKind::Deploy { pins, commits: BTreeMap::new() });
+}
+
+fn settle(world: &mut World, image: &str) {
+    world.run_until("both apps have the image", |state| {
+        let is_done = |app| revisions::history(state, &name(app), &state.services[&name(app)]).rolled_out;
+        is_at(state, "web", image, 2)
+            && is_at(state, "worker", image, 1)
+            && is_done("web")
+            && is_done("worker")
+    });
+}
+
+fn deployed() -> World {
+    let mut world = World::for_apps(3);
+    apply(&mut world, SPEC);
+    world.rounds(30);
+    deploy(&mut world, "shop:2", "shop:2");
+    settle(&mut world, "shop:2");
+    world
+}
+
+fn target(world: &World, scope: Scope) -> Option<u64> {
+    let plan =
+        revisions::rollback(&world.state, &name("web"), &world.state.services[&name("web")], None, scope);
+    plan.unwrap().to.map(|to| to.0)
+}
+
+#[test]
+fn no_app_starts_before_the_migration_and_its_failure_undoes_the_deploy() {
+    let mut world = deployed();
+    world.programs.exit = None;
+    deploy(&mut world, "shop:3", "shop:3");
+    world.rounds(60);
+    assert_eq!(images(&world.state, "worker"), ["shop:2"]);
+    let runs = world.programs.runs.len();
+    world.programs.exit = Some(1);
+    settle(&mut world, "shop:2");
+    assert_eq!(world.programs.runs.len(), runs, "the old migration must not run again");
+}
+
+#[test]
+fn an_app_that_fails_takes_the_others_back() {
+    for (web, worker) in [("never:3", "shop:3"), ("shop:3", "never:3")] {
+        let mut world = deployed();
+        deploy(&mut world, web, worker);
+        world.run_until("one runs the new image", |state| {
+            ["web", "worker"].iter().any(|app| images(state, app).contains(&"shop:3".to_owned()))
+        });
+        settle(&mut world, "shop:2");
+        assert_eq!(target(&world, Scope::Restricted), None, "a rollback after it must not go further back");
+    }
+}
+
+#[test]
+fn a_migration_that_needs_another_app_of_the_deploy_does_not_deadlock() {
+    let mut world = deployed();
+    apply(&mut world, &SPEC.replace("replicas: 2", "replicas: 2\n    depends_on: [worker]"));
+    deploy(&mut world, "shop:3", "shop:3");
+    settle(&mut world, "shop:3");
+}
+
+#[test]
+fn a_rollback_of_the_image_keeps_settings_and_skips_what_never_served() {
+    let mut world = deployed();
+    deploy(&mut world, "never:3", "shop:2");
+    world.rounds(8);
+    deploy(&mut world, "shop:4", "shop:4");
+    apply(&mut world, &SPEC.replace("replicas: 2", "replicas: 2\n    env: { A: b }"));
+    settle(&mut world, "shop:4");
+    assert_eq!(target(&world, Scope::Image), Some(2));
+    let runs = world.programs.runs.len();
+    for app in ["web", "worker"] {
+        world.request(app, OperationKind::RollbackTo { revision: Revision(2), scope: Scope::Image });
+    }
+    settle(&mut world, "shop:2");
+    assert_eq!(
+        (world.programs.runs.len(), &world.state.services[&name("web")].spec.settings["env"]),
+        (runs, &json!({ "A": "b" }))
+    );
+}
+
+#[test]
+fn a_rollback_opens_nothing() {
+    let app = |routes: Value, ports: Value| {
+        serde_json::from_value::<ServiceSpec>(json!({ "kind": "app", "routes": routes, "ports": ports }))
+            .unwrap()
+    };
+    let admin = json!({ "host": "a.test", "path": "/admin", "basic_auth": { "secret": "staff" } });
+    let earlier = app(
+        json!([{ "host": "a.test", "port": 1 }, { "host": "old.test" }]),
+        json!([{ "port": 1, "publish": "0.0.0.0:80" }]),
+    );
+    let present = app(
+        json!([{ "host": "a.test", "port": 2, "login": true }, admin, { "host": "new.test" }]),
+        json!([]),
+    );
+    assert_eq!(
+        Scope::Restricted.restored(&earlier, &present),
+        app(json!([{ "host": "a.test", "port": 1, "login": true }, admin]), json!([]))
+    );
+    assert_eq!(Scope::All.restored(&earlier, &present), earlier);
+}
+
+#[test]
+fn the_live_spec_of_each_example_is_unchanged_when_applied() {
+    let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/examples");
+    let examples = std::fs::read_dir(directory)
+        .unwrap()
+        .filter_map(|entry| std::fs::read_to_string(entry.unwrap().path()).ok());
+    let wired = format!(
+        "{SPEC}  metrics: {{ kind: prometheus }}\n  db: {{ kind: postgres }}\nbackup: {{ repository: https://s3.example.com/a/b }}\n"
+    );
+    for yaml in examples.chain([wired]) {
+        let mut world = World::for_apps(3);
+        let lines =
+            yaml.lines().map(|line| if line.starts_with("platform:") { "platform: demo" } else { line });
+        apply(&mut world, &Vec::from_iter(lines).join("\n"));
+        let (before, view) = (world.state.spec().cloned(), live_spec::view(&world.state).unwrap());
+        assert_eq!(view.drift, []);
+        apply(&mut world, &view.live.to_string());
+        assert_eq!(world.state.spec().cloned(), before);
+    }
+}

@@ -1,0 +1,158 @@
+//! `muster deploy` as an admin and as a deployer, with the history, rollbacks and the live spec.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use muster_model::view::HistoryView;
+use muster_testbed::Builder;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::cli::Cli;
+use crate::clock::{step, wait};
+use crate::platform::Platform;
+use crate::scenarios::gateway::https::Client;
+use crate::specs;
+use crate::suite::{Scenario, Tier};
+
+pub const SCENARIOS: &[Scenario] = &[Scenario {
+    name: "deploy",
+    what: "deploys survive apply, a failed one is rolled back, rollbacks keep restrictions, and a deployer is confined",
+    tier: Tier::Commit,
+    hosts: 3,
+    images: &["traefik"],
+    runs: 1,
+    medians: &[],
+    act: run,
+}];
+
+const SOON: Duration = Duration::from_secs(30);
+const SERVICES: &str = r"  edge: { kind: gateway, replicas: 3, drain: { delay: 0s, timeout: 1s } }
+  worker: { kind: app, build: ., stop: { timeout: 1s } }
+  site:
+    kind: app
+    build: .
+    stop: { timeout: 1s }
+    update: { drain: 1s }
+    jobs: { migrate: { command: [cat, /www/index.html], run: before-rollout } }
+    routes: [{ host: site.example.test, port: 8080 }]
+";
+const SERVE: &str = "exec httpd -f -p 8080 -h /www";
+
+struct Project<'a> {
+    platform: &'a Platform,
+    builder: Builder,
+    base: String,
+    directory: TempDir,
+}
+
+impl Project<'_> {
+    fn edit(&self, version: &str, command: &str) -> Result<()> {
+        self.write("index.html", version)?;
+        self.write("Dockerfile", &format!("FROM {}\nCOPY index.html /www/\nCMD {command}\n", self.base))
+    }
+
+    fn write(&self, file: &str, text: &str) -> Result<()> {
+        Ok(fs::write(self.directory.path().join(file), text)?)
+    }
+
+    /// Runs a command in the project, and checks its exit code and output.
+    fn expect(&self, cli: &Cli, line: &str, code: i32, part: &str) -> Result<()> {
+        let mut command = cli.command(&Vec::from_iter(["--yes"].into_iter().chain(line.split(' '))));
+        let output = command.current_dir(&self.directory).envs(self.builder.environment().iter().cloned()).output()?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(output.status.code() == Some(code) && text.contains(part), "`{line}`: expected {code} and `{part}`: {}\n{text}", output.status);
+        Ok(())
+    }
+
+    fn runs(&self, app: &str, version: &str) -> Result<()> {
+        self.expect(&self.platform.cli, &format!("exec {app} -- cat /www/index.html"), 0, version)
+    }
+
+    fn responds(&self, status: u16) -> Result<()> {
+        let (client, gateway) = (Client::of_platform(self.platform)?, self.platform.hosts()?[0].address());
+        wait("the route", SOON, || client.expect(status, gateway, "https://site.example.test/", &[])).map(drop)
+    }
+}
+
+fn run(platform: &Platform) -> Result<Value> {
+    let (builder, admin) = (Builder::start(platform.testbed.config())?, &platform.cli);
+    let base = builder.image_id(platform.testbed.config(), "busybox")?;
+    let project = Project { platform, builder, base, directory: tempfile::tempdir()? };
+    let spec = specs::platform(&platform.settings, &[SERVICES.to_owned()]);
+    step("apply builds the first image, and keeps a deployed one", || {
+        project.write("platform.yaml", &spec)?;
+        project.edit("v-one", SERVE)?;
+        project.expect(admin, "apply platform.yaml", 0, "Building site")?;
+        project.edit("v-two", SERVE)?;
+        project.expect(admin, "deploy --commit abc123", 0, "site is deployed as revision 2")?;
+        project.expect(admin, "plan platform.yaml", 0, "No changes")?;
+        project.expect(admin, "deploy site", 0, "already has this image")?;
+        project.responds(200)
+    })?;
+    step("a rollback keeps a restriction", || {
+        project.write("platform.yaml", &spec.replace("port: 8080", "port: 8080, allow: [192.0.2.0/24]"))?;
+        project.expect(admin, "apply --wait changed platform.yaml", 0, "The changed services")?;
+        project.expect(admin, "service rollback site", 0, "From revision 3 to 1")?;
+        project.runs("site", "v-one")?;
+        project.responds(403)?;
+        project.expect(admin, "service rollback site", 0, "already a rollback")?;
+        project.expect(admin, "service rollback site --to 2 --remove-restrictions", 0, "allow")?;
+        project.responds(200)?;
+        project.expect(admin, "spec diff", 2, "service site: routes")?;
+        project.write("live.yaml", &admin.run(&["spec", "show"])?)?;
+        project.expect(admin, "plan live.yaml", 0, "No changes")
+    })?;
+    step("a crashing version is rolled back", || {
+        project.edit("v-three", "echo no-such-module; exit 3")?;
+        project.expect(admin, "deploy", 4, "no-such-module")?;
+        ["site", "worker"].iter().try_for_each(|app| project.runs(app, "v-two"))?;
+        let history: HistoryView = admin.json(&["service", "history", "site"])?;
+        let found = Vec::from_iter(history.revisions[..2].iter().map(|one| (one.served, one.commit.as_deref())));
+        ensure!(found == [(Some(true), Some("abc123")), (Some(false), None)], "{history:?}");
+        Ok(())
+    })?;
+    step("a deployer", || deployer(&project))?;
+    for service in ["site", "worker", "edge"] {
+        admin.run(&["--yes", "service", "remove", service, "--destroy-data"])?;
+    }
+    Ok(json!({}))
+}
+
+fn deployer(project: &Project<'_>) -> Result<()> {
+    let add = |name: &str, more: &str| {
+        let line = format!("operator add {name} --role deployer --services site --out {name}.json{more}");
+        project.expect(&project.platform.cli, &line, 0, "role deployer")?;
+        let binary = project.platform.testbed.config().bin_dir.join("muster");
+        anyhow::Ok(Cli::new(&binary, &project.directory.path().join(format!("{name}.json"))))
+    };
+    let (ci, expired) = (add("ci", "")?, add("expired", " --expires 1s")?);
+    project.edit("v-four", SERVE)?;
+    project.expect(&ci, "deploy site", 0, "is deployed")?;
+    project.runs("site", "v-four")?;
+    project.expect(&ci, "logs site-migrate/1", 0, "v-four")?;
+    project.expect(&ci, "service rollback site", 0, "image")?;
+    project.runs("site", "v-two")?;
+    ensure!(!ci.run(&["-o", "json", "status"])?.contains("worker"), "a deployer sees another service");
+    project.expect(&expired, "deploy site", 1, "access has ended")?;
+    let archive = muster_testbed::archives(project.platform.testbed.config(), &["busybox"])?.remove(0);
+    for (line, entry) in [
+        ("deploy worker", "access the service `worker`"),
+        ("service restart edge", "access the service `edge`"),
+        ("service scale site 3", "start the operation `scale`"),
+        (&format!("image push {}", archive.display()), "push the image muster/busybox"),
+        ("secret get key", "ReadSecret"),
+        ("conn site", "Conn"),
+        ("exec site/1 -- env", "Exec"),
+        ("spec show", "LiveSpec"),
+    ] {
+        project.expect(&ci, line, 1, "deployer ci may not")?;
+        wait("the audit log", SOON, || {
+            let log = project.platform.cli.run(&["audit", "--tail", "20"])?;
+            ensure!(log.lines().any(|it| it.contains("refused: deployer ci") && it.contains(entry)), "no `{entry}` in {log}");
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
