@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use muster_model::backup::Assignment;
 use muster_model::ids::{MemberId, Name, Revision};
-use muster_model::plan::{Guard, Rendered, hash_of};
+use muster_model::plan::{Attachment, Guard, OnChange, Rendered, hash_of};
 use muster_model::spec::{BackupSpec, Detection, NetworkSpec, ServiceSpec};
 use serde::Serialize;
 
@@ -18,10 +18,13 @@ use crate::kind::correction::{self, Correction};
 use crate::kind::discovery::TargetGroup;
 use crate::kind::routing::Routing;
 use crate::kind::tls;
-use crate::kind::{Kind, Peer, RenderContext, Used};
+use crate::kind::{Kind, Peer, RenderContext, Used, parts};
 use crate::kinds::{self, backup::is_backup};
 use crate::state::format::FORMAT_4;
 use crate::state::{Member, Rendering, State};
+
+/// Lists the networks of a member that has changed them, so that each such change needs a new container.
+const NETWORKS_FILE: &str = "/muster/.networks";
 
 /// Spec, members and children's members of a service that another one connects to.
 type UsedInputs<'a> = (&'a ServiceSpec, &'a [Peer], &'a BTreeMap<Name, Vec<Peer>>);
@@ -68,6 +71,7 @@ pub struct Source<'a> {
     kind: &'static dyn Kind,
     spec: &'a ServiceSpec,
     revision: Revision,
+    networks: Vec<Name>,
     peers: Vec<Peer>,
     children: BTreeMap<Name, Vec<Peer>>,
     owner: Option<(&'a Name, &'a ServiceSpec, Vec<Peer>)>,
@@ -104,6 +108,7 @@ impl<'a> Source<'a> {
             kind,
             spec,
             revision,
+            networks: kind.layout(service, spec).networks,
             peers: peers_of(state, service),
             children: child_peers(state, service),
             owner,
@@ -125,7 +130,6 @@ impl<'a> Source<'a> {
 
     fn hash(&self) -> Option<String> {
         let platform = self.state.platform.as_ref()?;
-        let networks = self.kind.layout(self.service, self.spec).networks;
         let offered = |used: &Used<'_>| {
             let kind = kinds::kind(used.spec.kind.as_str());
             kind.is_some_and(|kind| {
@@ -138,7 +142,7 @@ impl<'a> Source<'a> {
         let backup = platform.spec.backup.as_ref().filter(|_| is_backup(self.spec));
         Some(hash_of(&Inputs {
             platform_id: &platform.id,
-            networks: networks.iter().map(|name| (name, platform.spec.network(name))).collect(),
+            networks: self.networks.iter().map(|name| (name, platform.spec.network(name))).collect(),
             mtu: platform.spec.mesh.mtu,
             detection: platform.spec.detection,
             service: self.service,
@@ -160,10 +164,25 @@ impl<'a> Source<'a> {
         }))
     }
 
-    /// One of its members; absent if its host is not known, or does not have the volumes that it mounts.
+    /// A member's addresses at this revision: empty if they are its present ones, and absent until all are reserved.
+    fn new_addresses(&self, member: &Member) -> Option<Vec<Attachment>> {
+        let wanted = || member.held_addresses().filter(|held| self.networks.contains(&held.network));
+        if self.state.format < FORMAT_4 || !self.kind.policy(self.spec).changes_networks {
+            return Some(Vec::new());
+        }
+        let is_complete = self.networks.iter().all(|network| member.holds_address_in(network));
+        is_complete
+            .then(|| if wanted().eq(&member.addresses) { Vec::new() } else { wanted().cloned().collect() })
+    }
+
+    /// One of its members; absent if it lacks an address, or its host is not known or does not have the volumes that it mounts.
     #[must_use]
     pub fn draft(&self, id: MemberId, member: &Member) -> Option<Draft<'_>> {
-        let me = peer(self.state, id, member)?;
+        let mut me = peer(self.state, id, member)?;
+        let new_addresses = self.new_addresses(member)?;
+        if !new_addresses.is_empty() {
+            me.addresses = new_addresses.iter().map(|it| (it.network.clone(), it.address)).collect();
+        }
         let is_here = |owner: &Name| {
             self.uses.get(owner).is_some_and(|owner| owner.peers.iter().any(|peer| peer.host == me.host))
         };
@@ -179,6 +198,7 @@ impl<'a> Source<'a> {
         Some(Draft {
             source: self,
             me,
+            new_addresses,
             joins_existing: member.joins_existing,
             newcomer,
             targets,
@@ -192,6 +212,8 @@ impl<'a> Source<'a> {
 pub struct Draft<'a> {
     source: &'a Source<'a>,
     me: Peer,
+    /// See [`Rendering::addresses`].
+    new_addresses: Vec<Attachment>,
     joins_existing: bool,
     newcomer: bool,
     /// The scrape targets that depend on its host.
@@ -227,6 +249,7 @@ impl Draft<'_> {
             hash,
             rendered: rendered.into(),
             guard: guard.map(Into::into),
+            addresses: self.new_addresses.clone(),
         })
     }
 
@@ -272,6 +295,11 @@ impl Draft<'_> {
         };
         let (mut rendered, guard) = (source.kind.try_render(&context)?, source.kind.stop_guard(&context));
         rendered.content = source.contents.get(rendered.image.as_str()).map(|id| (*id).to_owned());
+        let mut stored_files = self.stored.iter().flat_map(|(_, stored)| &stored.files);
+        if !self.new_addresses.is_empty() || stored_files.any(|file| file.path == NETWORKS_FILE) {
+            let names: Vec<&str> = self.me.addresses.keys().map(Name::as_str).collect();
+            rendered.files.push(parts::file(NETWORKS_FILE, names.join("\n"), 0o444, OnChange::Restart));
+        }
         Some((rendered, guard))
     }
 }

@@ -155,7 +155,8 @@ fn drop_surplus(copy: &mut State) {
 
 /// Runs the reconcilers that place and render, until nothing changes.
 fn settle(copy: &mut State, now: Timestamp) {
-    let harmless = |name: &str| matches!(name, "expand" | "follow" | "blocks" | "place" | "render");
+    let harmless =
+        |name: &str| matches!(name, "expand" | "follow" | "blocks" | "place" | "networks" | "render");
     let wanted: Vec<Reconciler> =
         reconcile::ALL.iter().filter(|(name, _)| harmless(name)).map(|(_, reconciler)| *reconciler).collect();
     for _ in 0..ROUNDS_MAX {

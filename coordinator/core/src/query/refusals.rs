@@ -13,6 +13,7 @@ use crate::facts::{kind_of, layout_of};
 use crate::kind::Problem;
 use crate::model::program::kind_name;
 use crate::placement::scheduler::{Exclusion, NoHost};
+use crate::state::format::FORMAT_4;
 use crate::state::{Member, SERVED_IMAGE, Service, State};
 
 /// The remedy for a service that no host has room for.
@@ -115,8 +116,7 @@ fn present(
             format!("run `muster service remove {name} --keep-data` first, or choose another name for it");
         found.push(places.diagnostic(&path("kind"), message, help));
     } else {
-        if let Some(message) = networks_of(state, name, written) {
-            let help = "restore the previous networks, or remove the service first";
+        if let Some((message, help)) = networks_of(state, name, written) {
             found.push(places.diagnostic(&path(network_field(written)), message, help));
         }
         let problem = change_of(state, name, service, written)
@@ -134,9 +134,16 @@ fn network_field(spec: &ServiceSpec) -> &'static str {
     if spec.settings.contains_key("networks") { "networks" } else { "network" }
 }
 
-/// A member's addresses are for life: its service cannot join other networks.
-fn networks_of(state: &State, name: &Name, written: &ServiceSpec) -> Option<String> {
+/// Why the service cannot change its networks, and the hint.
+fn networks_of(state: &State, name: &Name, written: &ServiceSpec) -> Option<(String, &'static str)> {
     let kind = crate::kinds::kind(written.kind.as_str())?;
+    let help = match kind.policy(written).changes_networks {
+        true if state.format >= FORMAT_4 => return None,
+        true => {
+            "restore the previous networks until every coordinator runs Muster 0.3.0; see `muster upgrade`"
+        }
+        false => "restore the previous networks, or remove the service first",
+    };
     let wanted = kind.layout(name, written).networks;
     let members = state.members_of(name);
     let (_, member) = members.values().next()?;
@@ -144,7 +151,7 @@ fn networks_of(state: &State, name: &Name, written: &ServiceSpec) -> Option<Stri
     let same = wanted.len() == present.len() && wanted.iter().all(|network| present.contains(&network));
     (!same).then(|| {
         let list = present.iter().map(|n| n.as_str()).collect::<Vec<_>>().join(", ");
-        format!("service `{name}` has members in {list} and cannot join other networks")
+        (format!("service `{name}` has members in {list} and cannot join other networks"), help)
     })
 }
 
@@ -193,6 +200,9 @@ fn subnets(
     {
         let message = format!("network `{name}` has members, so its subnet cannot be changed");
         let help = match subnet(old, name) {
+            Some(subnet) if new.network(name).is_none() => {
+                format!("keep it, with `subnet: {subnet}`, until its members have left it")
+            }
             Some(subnet) => format!("restore `subnet: {subnet}`"),
             None => "restore the previous value".to_owned(),
         };
@@ -267,6 +277,7 @@ pub fn outgrown(after: &State, places: &Places, member: &Member, unfit: &Exclusi
     let message = format!("{slot} stays on its host and would no longer fit there: {host} {unfit}");
     let help = match field {
         "ports" => "publish on another port, or free this one on that host",
+        "network" | "networks" => "use a network that has free addresses",
         _ => "lower this value, or free up capacity on that host",
     };
     let path = format!("services.{}.{field}", after.root(&slot.service));

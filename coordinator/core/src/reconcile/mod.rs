@@ -81,6 +81,7 @@ pub const ALL: &[(&str, Reconciler)] = &[
     ("admit", Reconciler::Times(members::unfence::admit)),
     ("blocks", Reconciler::Changes(hosts::blocks::blocks)),
     ("place", Reconciler::Times(members::place::place)),
+    ("networks", Reconciler::Changes(members::networks::networks)),
     ("render", Reconciler::Changes(members::render::render)),
     ("bootstrap", Reconciler::Times(members::bootstrap::bootstrap)),
     ("start", Reconciler::Times(members::start::start)),

@@ -248,7 +248,9 @@ fn take(row: &mut Member, of_plan: &MemberPlan, note: Option<&RenderingNote>) {
         hash,
         rendered: Arc::new(of_plan.rendered.clone()),
         guard: of_plan.guard.clone().map(Arc::new),
+        addresses: Vec::new(),
     });
+    row.reserved.clear();
     row.started = of_plan.run == Run::Running;
     row.addresses.clone_from(&of_plan.addresses);
     row.restarts = row.restarts.max(of_plan.restarts);

@@ -66,6 +66,7 @@ impl Kind for App {
         let settings = Settings::of(spec);
         Policy {
             independent_members: true,
+            changes_networks: true,
             per_host: settings.host.per_host,
             standby: settings.standby,
             ..Policy::DEFAULT

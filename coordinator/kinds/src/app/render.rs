@@ -170,13 +170,17 @@ fn names(context: &RenderContext<'_>, settings: &Settings, files: &[FileSpec]) -
         let Some(used) = context.uses.get(&using.service) else { continue };
         let Some(kind) = kind(used.spec.kind.as_str()) else { continue };
         // Its proxies may be in further networks, for browsers, where they do not serve programs.
-        let serves = kind.layout(&using.service, used.spec).networks;
-        let Some(common) = serves.iter().find(|network| settings.networks.contains(network)) else {
-            continue;
-        };
+        let mut common = kind.layout(&using.service, used.spec).networks;
+        common.retain(|network| settings.networks.contains(network));
+        if kind.policy(used.spec).changes_networks {
+            // During its update, some members are still in the networks of an earlier revision.
+            common.extend_from_slice(&settings.networks);
+        }
         let servers = used.children.get(&parts::known_name("proxy")).unwrap_or(&used.peers);
-        let addresses: BTreeSet<Ipv4Addr> =
-            servers.iter().filter_map(|peer| peer.addresses.get(common).copied()).collect();
+        let addresses: BTreeSet<Ipv4Addr> = servers
+            .iter()
+            .filter_map(|peer| common.iter().find_map(|network| peer.addresses.get(network).copied()))
+            .collect();
         lines.extend(addresses.iter().map(|address| format!("{address} {}", using.service)));
     }
     Some(parts::file(HOSTS, lines.join("\n") + "\n", 0o444, OnChange::None))

@@ -79,7 +79,8 @@ impl Kind for Catalog {
     }
 
     fn policy(&self, spec: &ServiceSpec) -> Policy {
-        App.policy(spec)
+        // A manifest's templates can name the addresses of peers.
+        Policy { changes_networks: false, ..App.policy(spec) }
     }
 
     fn layout(&self, name: &Name, spec: &ServiceSpec) -> Layout {

@@ -68,6 +68,8 @@ pub struct Policy {
     pub per_host: bool,
     /// Clients know the members' hosts by address, so only an operator moves a member.
     pub keeps_hosts: bool,
+    /// An update can change the networks of its members.
+    pub changes_networks: bool,
     /// The standby of its volumes.
     pub standby: Option<Standby>,
     /// Incremented to deliver a corrected reloadable file to existing members, which are otherwise rendered again only
@@ -93,6 +95,7 @@ impl Policy {
         elects_leader: false,
         per_host: false,
         keeps_hosts: false,
+        changes_networks: false,
         standby: None,
         file_revision: 0,
     };

@@ -37,10 +37,7 @@ pub fn all(state: &mut State, acts: &[(Name, Vec<Act>)], meta: LogMeta) -> Resul
 fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), Refusal> {
     match act {
         Act::Create { spec, parent, internal } => create(state, name, spec, parent.as_ref(), *internal, meta),
-        Act::SetSpec { spec } => {
-            platform::set_spec(service(state, name)?, spec, meta.index);
-            Ok(())
-        }
+        Act::SetSpec { spec } => service(state, name).map(|row| platform::set_spec(row, spec, meta.index)),
         Act::MarkRemoved { destroy } => {
             service(state, name)?.removing = Some(Removal { destroy: *destroy });
             Ok(())
@@ -67,10 +64,10 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::Backup(change) => super::backups::change(state, name, change, meta),
         Act::Job(change) => job::change(state, name, change, meta),
         Act::Render { member, rendering } => render(state, name, *member, rendering),
-        Act::Pend { member, rendering } => {
-            self::member(state, name, *member)?.pending.clone_from(rendering);
-            Ok(())
+        Act::Pend { member: id, rendering } => {
+            member(state, name, *id).map(|row| row.pending.clone_from(rendering))
         }
+        Act::Reserve { member, addresses, blocks } => reserve(state, name, *member, addresses, blocks),
         Act::Adopt { member } => adopt(state, name, *member, meta),
         Act::Start { member } => start(state, name, *member, meta),
         Act::Stop { member } => change(state, name, *member, meta, &reason::member_stop_requested(), |row| {
@@ -268,10 +265,26 @@ pub(super) fn refuse_taken(
         if !state.blocks_of(&new.network, host).iter().any(owned) {
             return Err(unfit(&refusals::address_outside_host_blocks(new.address, host_name)));
         }
-        if state.members.on(host).any(|(_, m)| m.addresses.contains(new)) {
+        if state.members.on(host).any(|(_, m)| m.held_addresses().any(|held| held == new)) {
             return Err(unfit(&refusals::address_in_use(new.address)));
         }
     }
+    Ok(())
+}
+
+fn reserve(
+    state: &mut State,
+    name: &Name,
+    id: MemberId,
+    addresses: &[Attachment],
+    blocks: &[NewBlock],
+) -> Result<(), Refusal> {
+    let row = member(state, name, id)?;
+    row.reserved.clear();
+    let host = row.host.clone();
+    take_blocks(state, &host, blocks)?;
+    refuse_taken(state, &host, &state.host_name(&host), addresses)?;
+    member(state, name, id)?.reserved = addresses.to_vec();
     Ok(())
 }
 
@@ -287,7 +300,7 @@ fn render(state: &mut State, name: &Name, id: MemberId, rendering: &Rendering) -
     if row.rendering.as_ref().is_none_or(|p| p.container_hash != rendering.container_hash) {
         row.told = None;
     }
-    row.rendering = Some(rendering.clone());
+    row.set_rendering(rendering.clone());
     Ok(())
 }
 
@@ -296,7 +309,7 @@ fn adopt(state: &mut State, name: &Name, id: MemberId, meta: LogMeta) -> Result<
     let pending =
         row.pending.take().ok_or_else(|| unfit(&refusals::member_without_pending_revision(&row.slot)))?;
     let text = reason::member_recreation_requested(pending.revision);
-    row.rendering = Some(pending);
+    row.set_rendering(pending);
     (row.unguarded, row.told, row.drain) = (false, None, None);
     let about = row.slot.to_string();
     event(state, meta, &about, &text);

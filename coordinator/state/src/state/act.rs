@@ -101,6 +101,15 @@ pub enum Act {
         /// The rendering; absent = the present one is the newest again.
         rendering: Option<Rendering>,
     },
+    /// Replaces a member's reserved addresses. Only in state format 4.
+    Reserve {
+        /// The member.
+        member: MemberId,
+        /// All addresses that are reserved from now on.
+        addresses: Vec<Attachment>,
+        /// The blocks that its host needs for them.
+        blocks: Vec<NewBlock>,
+    },
     /// The pending rendering takes effect: the member is stopped and created again.
     Adopt {
         /// The member.

@@ -60,7 +60,7 @@ impl State {
     fn check_addresses(&self, found: &mut Vec<Violation>) {
         let mut taken = BTreeMap::new();
         for (id, member) in self.members.iter() {
-            for place in &member.addresses {
+            for place in member.held_addresses() {
                 if let Some(other) = taken.insert((&place.network, place.address), id) {
                     found.push(Violation(format!("members {other} and {id} share {}", place.address)));
                 }

@@ -27,6 +27,9 @@ pub struct Rendering {
     /// Must hold immediately before the member is stopped for a restart or for a new container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guard: Option<Arc<Guard>>,
+    /// The addresses that the member gets when this takes effect; empty if it keeps its own. Only in state format 4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<Attachment>,
 }
 
 impl Rendering {
@@ -118,6 +121,9 @@ pub struct Member {
     pub host: HostId,
     /// Its addresses, the first one for probes.
     pub addresses: Vec<Attachment>,
+    /// Its addresses in networks that it is about to join, or that its previous container may still be in. Only in state format 4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reserved: Vec<Attachment>,
     /// It joins a cluster that was formed before it was placed.
     pub joins_existing: bool,
     /// Active or retiring.
@@ -185,6 +191,7 @@ impl Member {
             slot,
             host,
             addresses: Vec::new(),
+            reserved: Vec::new(),
             joins_existing,
             phase: Phase::Active,
             rendering: None,
@@ -207,6 +214,27 @@ impl Member {
             told: None,
             placed_at: at,
         }
+    }
+
+    /// The addresses that no other member may get.
+    pub fn held_addresses(&self) -> impl Iterator<Item = &Attachment> {
+        self.addresses.iter().chain(&self.reserved)
+    }
+
+    /// Whether it holds an address in this network.
+    #[must_use]
+    pub fn holds_address_in(&self, network: &Name) -> bool {
+        self.held_addresses().any(|held| held.network == *network)
+    }
+
+    /// Puts a rendering into effect. The addresses that it gives up stay reserved.
+    pub fn set_rendering(&mut self, mut rendering: Rendering) {
+        let addresses = std::mem::take(&mut rendering.addresses);
+        if !addresses.is_empty() {
+            (self.addresses, self.reserved) =
+                self.held_addresses().cloned().partition(|held| addresses.contains(held));
+        }
+        self.rendering = Some(rendering);
     }
 
     /// Its host keeps it: it fills its slot, is about to, or runs until its successor serves.

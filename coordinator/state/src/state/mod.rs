@@ -253,7 +253,7 @@ impl State {
     /// Whether a container that may exist on a host has an address in a network.
     #[must_use]
     pub fn is_in_network(&self, network: &Name, host: &HostId) -> bool {
-        self.members_on(host).any(|(_, member)| member.addresses.iter().any(|a| a.network == *network))
+        self.members_on(host).any(|(_, member)| member.holds_address_in(network))
     }
 
     /// Blocks of a host in a network, the first one first.

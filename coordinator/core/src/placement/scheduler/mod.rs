@@ -171,6 +171,11 @@ pub fn outgrown(state: &State, member: &Member, before: &Layout, now: &Layout) -
     let (row, host) = (state.services.get(service)?, state.hosts.get(&member.host)?);
     let request =
         Request { state, service, row, layout: now, slot, siblings: Vec::new(), companions: Vec::new() };
+    if policy_of(row).changes_networks
+        && let Err(why) = missing_addresses(state, member, &now.networks)
+    {
+        return Some(why);
+    }
     filter::of_more(before, now).into_iter().find_map(|filter| filter(&request, &member.host, host).err())
 }
 
@@ -178,7 +183,7 @@ fn fit(request: &Request<'_>, id: &HostId, host: &Host) -> Result<Choice, Exclus
     for filter in filter::ALL {
         filter(request, id, host)?;
     }
-    let (addresses, blocks) = find_addresses(request, id)?;
+    let (addresses, blocks) = find_addresses(request.state, &request.layout.networks, id)?;
     Ok(Choice { host: id.clone(), addresses, blocks })
 }
 
@@ -228,11 +233,26 @@ pub(crate) fn beside<'a>(state: &'a State, row: &Service, slot: u32) -> Option<&
     state.members.values().find(looked_after).map(|member| &member.host)
 }
 
-fn find_addresses(request: &Request<'_>, id: &HostId) -> Result<(Vec<Attachment>, Vec<NewBlock>), Exclusion> {
+/// Free addresses on a member's host, in those of `networks` in which it holds none.
+pub(crate) fn missing_addresses(
+    state: &State,
+    member: &Member,
+    networks: &[Name],
+) -> Result<(Vec<Attachment>, Vec<NewBlock>), Exclusion> {
+    let missing: BTreeSet<&Name> =
+        networks.iter().filter(|network| !member.holds_address_in(network)).collect();
+    find_addresses(state, missing, &member.host)
+}
+
+fn find_addresses<'a>(
+    state: &State,
+    networks: impl IntoIterator<Item = &'a Name>,
+    id: &HostId,
+) -> Result<(Vec<Attachment>, Vec<NewBlock>), Exclusion> {
     let mut addresses = Vec::new();
     let mut blocks = Vec::new();
-    for network in &request.layout.networks {
-        let (address, block) = find_address(request.state, network, id)?;
+    for network in networks {
+        let (address, block) = find_address(state, network, id)?;
         addresses.push(Attachment { network: network.clone(), address });
         blocks.extend(block.map(|net| NewBlock { network: network.clone(), net }));
     }
@@ -250,7 +270,8 @@ fn find_address(
         return Err(Exclusion::NetworkUndefined(network.clone()));
     };
     // A block is one host's: its addresses are nobody's elsewhere.
-    let here = state.members_on(id).flat_map(|(_, member)| &member.addresses).chain(state.kept_addresses(id));
+    let here =
+        state.members_on(id).flat_map(|(_, member)| member.held_addresses()).chain(state.kept_addresses(id));
     let taken: BTreeSet<Ipv4Addr> = here.filter(|a| a.network == *network).map(|a| a.address).collect();
     let own = state.blocks_of(network, id);
     if own.iter().any(|block| !subnet.contains(block)) {

@@ -5,6 +5,7 @@ pub(super) mod dependencies;
 pub(super) mod expand;
 pub(super) mod fence;
 pub(super) mod follow;
+pub(super) mod networks;
 pub(super) mod place;
 pub(super) mod reason;
 pub(super) mod render;

@@ -3,6 +3,7 @@
 use muster_model::ids::Revision;
 
 use crate::facts::{kind_of, policy_of, prerequisites, references, served};
+use crate::placement::scheduler::missing_addresses;
 use crate::plan::draft::Source;
 use crate::state::{Member, Phase, State};
 
@@ -32,7 +33,8 @@ pub fn replacement_revision(state: &State, member: &Member) -> Option<Revision> 
         kind.is_made_once(name, spec) && layout.slots == 1 && kind.layout(name, &service.spec).slots > 1;
     let fits = (policy.per_host || layout.indexes().contains(&member.slot.index))
         && !has_grown
-        && layout.networks.iter().all(|network| member.addresses.iter().any(|own| own.network == *network))
+        && missing_addresses(state, member, &layout.networks)
+            .is_ok_and(|(missing, _)| missing.is_empty() || policy.changes_networks)
         && references::missing(spec, state.spec()?).is_empty()
         && Source::new(state, name, revision).is_some();
     fits.then_some(revision)
