@@ -146,6 +146,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
             muster_model::plan::ENTRY_FEATURE.to_owned(),
             muster_model::plan::SETUP_FEATURE.to_owned(),
             muster_model::plan::LEDGER_FEATURE.to_owned(),
+            muster_model::plan::PROBE_HEADERS_FEATURE.to_owned(),
             LINKS_FEATURE.to_owned(),
             muster_model::plan::HOST_FAULTS_FEATURE.to_owned(),
             muster_model::plan::QUARANTINE_FEATURE.to_owned(),

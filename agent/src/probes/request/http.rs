@@ -8,11 +8,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::future::join_all;
-use http::Request;
+use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::TokioIo;
 use muster_model::observed::Answer;
-use muster_model::plan::HttpAsk;
+use muster_model::plan::{HttpAsk, REDIRECT_PREFIX};
 use muster_runtime::net;
 use muster_runtime::secret::Secret;
 use serde_json::{Map, Value};
@@ -30,7 +30,12 @@ pub(super) async fn ask(target: &Target, ask: &HttpAsk, limit: Duration) -> Resu
     let body = fill_in(ask.body.as_deref().unwrap_or_default(), &target.secrets).map_err(missing)?;
     let request = |login: Option<&Secret<String>>| {
         let mut request = Request::builder().method(ask.method.as_str()).uri(&ask.path);
-        request = request.header("host", address.to_string());
+        if !ask.headers.contains_key("host") {
+            request = request.header("host", address.to_string());
+        }
+        for (name, value) in &ask.headers {
+            request = request.header(name, value);
+        }
         if ask.body.is_some() {
             request = request.header("content-type", "application/json");
         }
@@ -47,16 +52,17 @@ pub(super) async fn ask(target: &Target, ask: &HttpAsk, limit: Duration) -> Resu
         }
         None => (None, None),
     };
-    let (mut code, mut body) = send(address, request(present.as_ref())?, limit, BODY_MAX).await?;
+    let mut response = exchange(address, request(present.as_ref())?, limit, BODY_MAX).await?;
     // The server has not been given the new password yet.
-    if let (401, Some(previous)) = (code, &previous) {
-        (code, body) = send(address, request(Some(previous))?, limit, BODY_MAX).await?;
+    if let (401, Some(previous)) = (response.status().as_u16(), &previous) {
+        response = exchange(address, request(Some(previous))?, limit, BODY_MAX).await?;
     }
-    Ok(Answer {
-        ok: (200..300).contains(&code),
-        code: Some(i32::from(code)),
-        body: String::from_utf8_lossy(&body).into_owned(),
-    })
+    let status = response.status();
+    let body = match response.headers().get("location").filter(|_| status.is_redirection()) {
+        Some(target) => format!("{REDIRECT_PREFIX}{}", String::from_utf8_lossy(target.as_bytes())),
+        None => String::from_utf8_lossy(response.body()).into_owned(),
+    };
+    Ok(Answer { ok: status.is_success(), code: Some(i32::from(status.as_u16())), body })
 }
 
 /// Asks all of them at once. Each has less time than there is for the whole, so that a silent one is only left out.
@@ -92,6 +98,16 @@ pub(crate) async fn send(
     limit: Duration,
     max: usize,
 ) -> Result<(u16, Vec<u8>), String> {
+    let response = exchange(address, request, limit, max).await?;
+    Ok((response.status().as_u16(), response.into_body()))
+}
+
+async fn exchange(
+    address: SocketAddr,
+    request: Request<Full<Bytes>>,
+    limit: Duration,
+    max: usize,
+) -> Result<Response<Vec<u8>>, String> {
     let stream = net::connect(&address.to_string(), limit).await.map_err(|e| format!("{address}: {e}"))?;
     let handshake = hyper::client::conn::http1::Builder::new()
         .max_buf_size(16 * 1024)
@@ -100,8 +116,7 @@ pub(crate) async fn send(
     let (mut sender, connection) = handshake.map_err(|error| error.to_string())?;
     let exchange = async {
         let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
-        let code = response.status().as_u16();
-        let mut body = response.into_body();
+        let (head, mut body) = response.into_parts();
         let mut kept = Vec::new();
         while kept.len() < max {
             let Some(frame) = body.frame().await else { break };
@@ -110,7 +125,7 @@ pub(crate) async fn send(
                 kept.extend_from_slice(&data[..data.len().min(max - kept.len())]);
             }
         }
-        Ok((code, kept))
+        Ok(Response::from_parts(head, kept))
     };
     tokio::pin!(exchange);
     // The connection makes the exchange progress; when it ends first, the exchange says why.

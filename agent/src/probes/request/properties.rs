@@ -91,7 +91,15 @@ impl Engine {
 
 fn http(port: u16) -> Ask {
     let (method, path) = ("GET".to_owned(), "/cluster".to_owned());
-    Ask::Http(HttpAsk { method, port, path, body: None, basic_auth: None, address: None })
+    Ask::Http(HttpAsk {
+        method,
+        port,
+        path,
+        body: None,
+        basic_auth: None,
+        address: None,
+        headers: Default::default(),
+    })
 }
 
 #[test]

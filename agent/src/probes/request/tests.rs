@@ -60,6 +60,7 @@ async fn a_server_that_does_not_know_the_new_password_yet_is_asked_with_the_one_
         body: None,
         basic_auth: Some(("admin".to_owned(), "pg/rest".to_owned())),
         address: None,
+        headers: Default::default(),
     };
     let probe = Probe { timeout_ms: 5_000, ask: Ask::Http(ask) };
     let fake = Fake::default();
@@ -90,6 +91,7 @@ async fn a_member_sends_the_agent_nowhere() {
         body: None,
         basic_auth: None,
         address: None,
+        headers: Default::default(),
     };
     let probe = Probe { timeout_ms: 5_000, ask: Ask::Http(ask) };
     let (fake, target) = (Fake::default(), target());
@@ -116,6 +118,7 @@ async fn http_sends_the_login_and_cuts_the_answer() {
         body: Some("{\"p\":\"${secret:pg/rest}\"}".to_owned()),
         basic_auth: Some(("admin".to_owned(), "pg/rest".to_owned())),
         address: None,
+        headers: Default::default(),
     };
     let probe = Probe { timeout_ms: 5_000, ask: Ask::Http(ask) };
     let fake = Fake::default();
@@ -142,6 +145,7 @@ async fn several_are_asked_at_once_and_who_is_silent_is_left_out() {
         body: None,
         basic_auth: None,
         address: None,
+        headers: Default::default(),
     };
     let at = ["json", "text", "refuses", "silent", "nobody"].into_iter().zip(1..);
     let at = at.map(|(name, last)| (name.to_owned(), Ipv4Addr::new(127, 0, 0, last))).collect();
@@ -218,6 +222,7 @@ async fn nobody_and_silence_are_answers_too() {
         body: None,
         basic_auth: None,
         address: None,
+        headers: Default::default(),
     };
     let silent = Probe { timeout_ms: 100, ask: Ask::Http(ask) };
     assert!(super::ask(&fake, &target(), &silent).await.body.contains("no response"));

@@ -120,6 +120,11 @@ pub struct S3User {
     pub policy: String,
 }
 
+/// The agent feature that sends [`HttpAsk::headers`].
+pub const PROBE_HEADERS_FEATURE: &str = "probe-headers";
+/// Precedes the target of a redirect, which replaces the body in the answer to an [`HttpAsk`].
+pub const REDIRECT_PREFIX: &str = "muster-location: ";
+
 /// An HTTP request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpAsk {
@@ -138,6 +143,9 @@ pub struct HttpAsk {
     /// Address instead of the member's own.
     #[serde(default)]
     pub address: Option<Ipv4Addr>,
+    /// Additional headers, with lowercase names. Needs [`PROBE_HEADERS_FEATURE`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
 }
 
 /// An SQL statement.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use muster_model::backup::Assignment;
 use muster_model::ids::{MemberId, Name, Revision};
-use muster_model::plan::{Attachment, Guard, OnChange, Rendered, hash_of};
+use muster_model::plan::{Ask, Attachment, Guard, OnChange, PROBE_HEADERS_FEATURE, Rendered, hash_of};
 use muster_model::spec::{BackupSpec, Detection, NetworkSpec, ServiceSpec};
 use serde::Serialize;
 
@@ -195,12 +195,16 @@ impl<'a> Source<'a> {
         let assignment =
             is_backup(self.spec).then(|| super::backup::assignment(self.state, self.service, me.slot));
         let stored = member.rendering.as_ref().map(|it| (it.revision, Arc::clone(&it.rendered)));
+        let sends_headers = self.kind.policy(self.spec).probe_headers
+            && self.state.format >= FORMAT_4
+            && self.state.hosts.get(&member.host)?.facts.supports(PROBE_HEADERS_FEATURE);
         Some(Draft {
             source: self,
             me,
             new_addresses,
             joins_existing: member.joins_existing,
             newcomer,
+            sends_headers,
             targets,
             assignment,
             stored,
@@ -216,6 +220,8 @@ pub struct Draft<'a> {
     new_addresses: Vec<Attachment>,
     joins_existing: bool,
     newcomer: bool,
+    /// Its health check has headers, and its agent and all coordinators support them.
+    sends_headers: bool,
     /// The scrape targets that depend on its host.
     targets: Vec<TargetGroup>,
     /// Absent unless it is a backup container.
@@ -232,6 +238,7 @@ impl Draft<'_> {
         // One more field for everybody would have every member rendered again.
         let hash = if self.newcomer { hash_of(&(inputs, "newcomer")) } else { hash_of(&inputs) };
         let hash = if self.assignment.is_none() { hash } else { hash_of(&(hash, &self.assignment)) };
+        let hash = if self.sends_headers { hash_of(&(hash, PROBE_HEADERS_FEATURE)) } else { hash };
         if self.targets.is_empty() { hash } else { hash_of(&(hash, &self.targets)) }
     }
 
@@ -295,6 +302,13 @@ impl Draft<'_> {
         };
         let (mut rendered, guard) = (source.kind.try_render(&context)?, source.kind.stop_guard(&context));
         rendered.content = source.contents.get(rendered.image.as_str()).map(|id| (*id).to_owned());
+        for check in &mut rendered.probes {
+            if !self.sends_headers
+                && let Ask::Http(ask) = &mut check.probe.ask
+            {
+                ask.headers.clear();
+            }
+        }
         let mut stored_files = self.stored.iter().flat_map(|(_, stored)| &stored.files);
         if !self.new_addresses.is_empty() || stored_files.any(|file| file.path == NETWORKS_FILE) {
             let names: Vec<&str> = self.me.addresses.keys().map(Name::as_str).collect();

@@ -44,6 +44,9 @@ impl Pins<'_> {
         if let Some(version) = versions_of(spec).and_then(|versions| self.version(versions, present, spec)) {
             spec.settings.insert(engine_version::KEY.to_owned(), version.into());
         }
+        if let Some(kind) = kind(spec.kind.as_str()).and_then(|kind| kind.configurable()) {
+            kind.complete(spec, present);
+        }
         let keeps_first_image = present.is_some_and(|present| image(present).is_none());
         if let Some(newest) = newest_image(spec).filter(|_| !keeps_first_image) {
             spec.settings.entry("image").or_insert_with(|| newest.into());

@@ -5,6 +5,7 @@ mod container_tests;
 mod jobs;
 mod literal_secrets;
 mod oidc;
+mod probe;
 mod reason;
 #[cfg(test)]
 mod reference_tests;
@@ -26,7 +27,7 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
 pub use self::jobs::{schedule_problem, timezone_problem};
-use self::settings::Settings;
+use self::settings::{AppProbe, Settings};
 pub use self::unresolved::empty_references;
 use muster_model::reason::Reason;
 use muster_state::model::observed::Observed;
@@ -67,6 +68,7 @@ impl Kind for App {
         Policy {
             independent_members: true,
             changes_networks: true,
+            probe_headers: matches!(&settings.probe, Some((AppProbe::Http { origin, .. }, ..)) if origin.is_set()),
             per_host: settings.host.per_host,
             standby: settings.standby,
             ..Policy::DEFAULT
@@ -115,18 +117,16 @@ impl Kind for App {
         if !seen.running {
             return crash_hint::explained(seen, status);
         }
-        let answer = parts::answer(status, "ready").map(|answer| answer.ok);
-        seen.ready = match Settings::of(spec).probe {
-            Some(_) => answer == Some(true),
-            None => true,
-        };
-        if !seen.ready {
-            seen.detail =
-                if answer.is_some() { "health check fails" } else { "waiting for the first health check" }
-                    .to_owned();
+        match &Settings::of(spec).probe {
+            Some((check, ..)) => probe::observe(&mut seen, check, status),
+            None => seen.ready = true,
         }
         seen.caught_up = seen.ready;
         crash_hint::explained(seen, status)
+    }
+
+    fn carry_over(&self, last: &Observed, seen: Observed) -> Observed {
+        probe::carry_over(last, seen)
     }
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
@@ -176,6 +176,10 @@ impl Configurable for App {
                 settings::command::read_argv(fields, "entrypoint");
             });
         }
+    }
+
+    fn complete(&self, spec: &mut ServiceSpec, present: Option<&ServiceSpec>) {
+        probe::complete(spec, present);
     }
 
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {

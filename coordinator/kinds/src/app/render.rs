@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use muster_model::network::{Audience, Protocol};
 use muster_model::plan::{
-    Ask, ContainerOptions, FileSpec, Limits, OnChange, PortSpec, Rendered, SharedVolume, VolumeSpec,
+    Ask, ContainerOptions, FileSpec, HttpAsk, Limits, OnChange, PortSpec, Rendered, SharedVolume, VolumeSpec,
 };
 
 use super::references::Scope;
@@ -26,7 +26,10 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
 pub fn render_with(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     let probes = settings.probe.iter().map(|(probe, every_ms, timeout_ms)| {
         let ask = match probe.clone() {
-            AppProbe::Http { port, path } => Ask::Http(parts::http("GET", port, &path)),
+            AppProbe::Http { port, path, origin } => Ask::Http(HttpAsk {
+                headers: origin.headers(context.spec, port),
+                ..parts::http("GET", port, &path)
+            }),
             AppProbe::Tcp { port } => Ask::Tcp { port },
             AppProbe::Exec { argv } => Ask::Exec { argv },
         };

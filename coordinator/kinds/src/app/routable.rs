@@ -31,9 +31,10 @@ impl Routable for App {
             return Err(Problem::new("port", message, "give it `audience: network`"));
         }
         let check = match &settings.probe {
-            Some((AppProbe::Http { port, path }, every_ms, timeout_ms)) => Some(HttpCheck {
+            Some((AppProbe::Http { port, path, origin }, every_ms, timeout_ms)) => Some(HttpCheck {
                 port: *port,
                 path: path.clone(),
+                headers: origin.headers(spec, *port),
                 every_ms: (*every_ms).clamp(CHECK_EVERY_MS.0, CHECK_EVERY_MS.1),
                 timeout_ms: (*timeout_ms).min(CHECK_EVERY_MS.1),
             }),

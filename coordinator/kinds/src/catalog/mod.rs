@@ -158,6 +158,10 @@ impl Kind for Catalog {
         seen
     }
 
+    fn carry_over(&self, last: &Observed, seen: Observed) -> Observed {
+        App.carry_over(last, seen)
+    }
+
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
         let health = App.health(service);
         if has_setup(service.spec) { setup::health(service, health) } else { health }

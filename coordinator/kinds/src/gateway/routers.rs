@@ -342,6 +342,12 @@ impl Builder<'_> {
             "interval": duration(check.every_ms), "unhealthyInterval": "1s", "timeout": duration(check.timeout_ms),
             "followRedirects": false,
         });
+        for (name, value) in &check.headers {
+            match name.as_str() {
+                "host" => checked["healthCheck"]["hostname"] = json!(value),
+                _ => checked["healthCheck"]["headers"][name] = json!(value),
+            }
+        }
         // One slow check removes a backend. If that happens to all of them, as in an overload, all are used.
         let (healthy, all) = (format!("{name}_healthy"), format!("{name}_all"));
         self.services.insert(name.clone(), json!({ "failover": { "service": healthy, "fallback": all } }));

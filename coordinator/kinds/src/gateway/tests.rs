@@ -152,7 +152,13 @@ fn route(written: Value, upstream: Upstream) -> Route {
 /// One route for each feature.
 fn routing() -> Routing {
     let secret = |what: &str| SecretVersion { name: format!("edge/{what}"), version: 2 };
-    let check = HttpCheck { port: 3000, path: "/health".to_owned(), every_ms: 2_000, timeout_ms: 1_000 };
+    let check = HttpCheck {
+        port: 3000,
+        path: "/health".to_owned(),
+        headers: Default::default(),
+        every_ms: 2_000,
+        timeout_ms: 1_000,
+    };
     let web =
         || Upstream { check: Some(check.clone()), ..upstream("web", 3000, &["172.30.0.18", "172.30.0.34"]) };
     let api = || upstream("api", 8000, &["172.30.0.19"]);

@@ -31,6 +31,9 @@ pub trait Configurable: Sync {
     /// The JSON schema of its settings.
     fn schema(&self) -> Value;
 
+    /// Adds omitted settings whose default depends on `present`, the stored spec of the service.
+    fn complete(&self, _spec: &mut ServiceSpec, _present: Option<&ServiceSpec>) {}
+
     /// Expands the abbreviations that only this kind knows, before the spec is validated and stored.
     fn canonicalize(&self, _spec: &mut ServiceSpec) {}
 

@@ -183,6 +183,7 @@ pub fn http(method: &str, port: u16, path: &str) -> HttpAsk {
         body: None,
         basic_auth: None,
         address: None,
+        headers: Default::default(),
     }
 }
 

@@ -70,6 +70,8 @@ pub struct Policy {
     pub keeps_hosts: bool,
     /// An update can change the networks of its members.
     pub changes_networks: bool,
+    /// Its health check has headers, which older agents and coordinators must not be given.
+    pub probe_headers: bool,
     /// The standby of its volumes.
     pub standby: Option<Standby>,
     /// Incremented to deliver a corrected reloadable file to existing members, which are otherwise rendered again only
@@ -96,6 +98,7 @@ impl Policy {
         per_host: false,
         keeps_hosts: false,
         changes_networks: false,
+        probe_headers: false,
         standby: None,
         file_revision: 0,
     };

@@ -1,5 +1,6 @@
 //! What a gateway is rendered from, besides its own spec, and what other kinds offer to it.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
 
 use muster_model::ids::Name;
@@ -41,6 +42,9 @@ pub struct HttpCheck {
     pub port: u16,
     /// Path and query.
     pub path: String,
+    /// Additional headers, with lowercase names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
     /// Milliseconds between two checks.
     pub every_ms: u64,
     /// Milliseconds until a check fails.

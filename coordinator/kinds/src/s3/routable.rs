@@ -43,7 +43,13 @@ impl Routable for S3 {
                 return Err(Problem::new("port", format!("port {other} cannot be routed"), help));
             }
         };
-        let check = HttpCheck { port, path: path.to_owned(), every_ms: 1_000, timeout_ms: 1_000 };
+        let check = HttpCheck {
+            port,
+            path: path.to_owned(),
+            headers: Default::default(),
+            every_ms: 1_000,
+            timeout_ms: 1_000,
+        };
         Ok(HttpPort { port, listed: true, networks, child, tls, check: Some(check) })
     }
 }

@@ -87,6 +87,7 @@ fn http() -> HttpAsk {
         body: Some("{}".to_owned()),
         basic_auth: Some(("patroni".to_owned(), "pg-main/patroni".to_owned())),
         address: Some(ADDRESS),
+        headers: Default::default(),
     }
 }
 

@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use super::AppProbe;
 use super::command::require_argv;
+use crate::app::probe::Origin;
 use crate::kind::settings::Fields;
 
 pub fn read_probe(fields: &mut Fields<'_>) -> Option<(AppProbe, u64, u64)> {
@@ -22,7 +23,7 @@ pub fn read_probe(fields: &mut Fields<'_>) -> Option<(AppProbe, u64, u64)> {
                 if !path.starts_with('/') || !path.chars().all(|c| c.is_ascii_graphic()) {
                     http.problem("path", "invalid request path", "write a path, for example /healthz");
                 }
-                Some(AppProbe::Http { port, path })
+                Some(AppProbe::Http { port, path, origin: Origin::read(http) })
             });
             let tcp = probe.section("tcp", "write {port}", |tcp| {
                 Some(AppProbe::Tcp { port: tcp.required_number("port", 1, 65_535)? as u16 })

@@ -51,7 +51,7 @@ const DEFAULT_NETWORK: &str = "proxy";
 /// How its readiness is asked for.
 #[derive(Debug, Clone)]
 pub enum AppProbe {
-    Http { port: u16, path: String },
+    Http { port: u16, path: String, origin: super::probe::Origin },
     Tcp { port: u16 },
     Exec { argv: Vec<String> },
 }
