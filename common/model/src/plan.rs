@@ -379,7 +379,7 @@ pub struct Limits {
 /// How a container is stopped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopSpec {
-    /// Signal, for example `SIGTERM`.
+    /// Signal, for example `SIGTERM`. If it is empty, Docker uses the image's `STOPSIGNAL`, or else `SIGTERM`.
     pub signal: String,
     /// Time until it is killed, milliseconds.
     pub timeout_ms: u64,

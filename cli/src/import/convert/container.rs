@@ -14,7 +14,7 @@ use crate::import::marks;
 use crate::import::model::{App, Field, Setting, Text};
 
 const NOFILE_MAX: i64 = 1 << 20;
-const SIGNALS: [&str; 5] = ["SIGTERM", "SIGINT", "SIGQUIT", "SIGUSR1", "SIGHUP"];
+const SIGNALS: [&str; 7] = ["SIGTERM", "SIGINT", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGHUP", "SIGWINCH"];
 const VARIABLES_MAX: usize = 256;
 pub const MIB: u64 = 1 << 20;
 
@@ -296,7 +296,7 @@ fn lifecycle(cx: &mut Context<'_>, service: &Node, app: &mut App) {
             true => stop.push(("signal", Setting::text(signal))),
             false => cx.report.left_out(
                 &node.origin,
-                format!("SIGTERM is sent; `stop.signal` can be {}", SIGNALS.join(", ")),
+                format!("the image's signal is sent; `stop.signal` can be {}", SIGNALS.join(", ")),
             ),
         }
     }

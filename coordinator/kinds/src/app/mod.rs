@@ -104,7 +104,13 @@ impl Kind for App {
     }
 
     fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
-        if Settings::of(spec).probe.is_some() { &[watchdog::APP_RESTARTS] } else { &[] }
+        let settings = Settings::of(spec);
+        match (settings.probe.is_some(), settings.stop.signal.is_empty()) {
+            (true, true) => &[watchdog::APP_RESTARTS, render::IMAGE_STOP_SIGNAL],
+            (true, false) => &[watchdog::APP_RESTARTS],
+            (false, true) => &[render::IMAGE_STOP_SIGNAL],
+            (false, false) => &[],
+        }
     }
 
     fn watchdog(&self, rendered: &Rendered) -> Option<Watchdog> {

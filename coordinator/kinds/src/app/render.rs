@@ -11,10 +11,19 @@ use muster_model::plan::{
 use super::references::Scope;
 use super::settings::{AppProbe, AppVolume, Settings, Use};
 use crate::kind;
-use crate::kind::{CONSOLE, RenderContext, parts, tls};
+use crate::kind::correction::Part;
+use crate::kind::{CONSOLE, Correction, RenderContext, parts, tls};
 
 pub const LIMITS: Limits =
     Limits { memory_bytes: 256 * parts::MIB, cpu_millis: 0, pids: 200, shm_bytes: 64 * parts::MIB };
+
+/// Earlier versions sent `SIGTERM` to every app without `stop.signal`.
+pub const IMAGE_STOP_SIGNAL: Correction = Correction {
+    code: "app-stop-signal",
+    summary: "a member is stopped with its image's STOPSIGNAL",
+    is_in: |rendered| rendered.stop.signal.is_empty(),
+    parts: &[Part::Stop],
+};
 
 const HOSTS: &str = "/etc/hosts";
 

@@ -68,20 +68,28 @@ enum Signal {
     Usr1,
     #[serde(rename = "SIGHUP")]
     Hup,
+    #[serde(rename = "SIGUSR2")]
+    Usr2,
+    #[serde(rename = "SIGWINCH")]
+    Winch,
 }
 
 pub fn read_stop(fields: &mut Fields<'_>) -> StopSpec {
     let read = fields.section("stop", "write {signal, timeout}", |stop| {
-        let signal = stop.get("signal", "write SIGTERM, SIGINT, SIGQUIT, SIGUSR1 or SIGHUP");
+        let signal =
+            stop.get("signal", "write SIGTERM, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGHUP or SIGWINCH");
         Some((signal, span(stop, "timeout", 10_000)))
     });
     let (signal, timeout_ms) = read.unwrap_or((None, 10_000));
     let signal = match signal {
-        None | Some(Signal::Term) => "SIGTERM",
+        None => "",
+        Some(Signal::Term) => "SIGTERM",
         Some(Signal::Int) => "SIGINT",
         Some(Signal::Quit) => "SIGQUIT",
         Some(Signal::Usr1) => "SIGUSR1",
         Some(Signal::Hup) => "SIGHUP",
+        Some(Signal::Usr2) => "SIGUSR2",
+        Some(Signal::Winch) => "SIGWINCH",
     };
     StopSpec { signal: signal.to_owned(), timeout_ms }
 }
