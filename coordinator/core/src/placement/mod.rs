@@ -4,3 +4,4 @@ pub mod agents;
 pub mod ports;
 pub mod scheduler;
 pub mod shared_volumes;
+pub mod single;

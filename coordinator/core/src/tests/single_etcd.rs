@@ -1,6 +1,7 @@
 //! Replacement of an etcd that has one member.
 
 use muster_model::time::Millis;
+use muster_model::view::Scheduling;
 
 use super::{World, all_ready, host_id, name, spec};
 use crate::state::State;
@@ -9,7 +10,12 @@ use crate::state::State;
 fn single() -> (World, usize) {
     let mut world = World::new(3);
     world.apply_spec(&spec(serde_json::json!({ "pg-main": { "kind": "postgres", "mode": "single" } })));
+    let (_, place) = crate::reconcile::ALL.iter().find(|(name, _)| *name == "place").unwrap();
+    world.command(&place.look(&world.state, world.now)[0]).unwrap();
+    let first = world.state.members_of(&name("pg-main"))[&1].1.host.clone();
+    world.state.hosts.get_mut(&first).unwrap().scheduling = Scheduling::Cordoned;
     world.run_until("ready", |s| s.members.len() == 2 && all_ready(s));
+    world.state.hosts.get_mut(&first).unwrap().scheduling = Scheduling::Open;
     world.run_for(Millis::seconds(5));
     let host = |service: &str| world.state.members_of(&name(service))[&1].1.host.clone();
     let (database, locks) = (host("pg-main"), host("pg-main-etcd"));
@@ -60,4 +66,22 @@ fn one_that_serves_is_not_replaced_and_one_without_its_data_is() {
     world.emptied.insert(lost);
     world.run_for(Millis::seconds(2));
     assert_eq!(refusal(&world), None);
+}
+
+#[test]
+fn a_single_server_and_its_children_share_a_host_even_after_an_outage() {
+    for (kind, members) in [("postgres", 3), ("mariadb", 1), ("redis", 1), ("s3", 1)] {
+        let mut service = serde_json::json!({ "kind": kind, "mode": "single" });
+        if kind == "postgres" {
+            service["pool"] = true.into();
+        }
+        let mut world = World::new(3);
+        world.apply_spec(&spec(serde_json::json!({ "db": service })));
+        world.run_for(Millis::seconds(20));
+        let hosts = |state: &State| Vec::from_iter(state.members.values().map(|row| row.host.clone()));
+        assert_eq!(hosts(&world.state), vec![host_id(1); members], "{kind}");
+        world.down(1);
+        world.run_for(Millis::seconds(1_000));
+        assert_eq!(hosts(&world.state), vec![host_id(1); members], "{kind}");
+    }
 }

@@ -16,6 +16,7 @@ use crate::facts::{jobs, per_host, policy_of};
 use crate::kind::{Affinity, Layout};
 use crate::model::addresses;
 use crate::placement::shared_volumes::companions;
+use crate::placement::single;
 use crate::state::command::NewBlock;
 use crate::state::{Host, Member, Phase, Service, State};
 
@@ -112,6 +113,24 @@ pub(crate) struct Request<'a> {
 /// Chooses a host for a slot of the service. A member that is in it does not count: it is to be replaced.
 pub fn choose(state: &State, service: &Name, layout: &Layout, slot: u32) -> Result<Choice, NoHost> {
     let Some(row) = state.services.get(service) else { return Err(NoHost::default()) };
+    let followers = single::followers_memory(service, row);
+    if followers > 0 {
+        let mut together = layout.clone();
+        together.limits.memory_bytes += followers;
+        if let Ok(choice) = best_host(state, service, row, &together, slot) {
+            return Ok(choice);
+        }
+    }
+    best_host(state, service, row, layout, slot)
+}
+
+fn best_host(
+    state: &State,
+    service: &Name,
+    row: &Service,
+    layout: &Layout,
+    slot: u32,
+) -> Result<Choice, NoHost> {
     let planned = state.members.of(service).map(|(_, m)| m).filter(|m| m.is_planned());
     let siblings = planned.filter(|m| m.slot.index != slot).collect();
     let request =
@@ -198,7 +217,9 @@ fn score(request: &Request<'_>, id: &HostId, host: &Host) -> Score {
     Score {
         astray: match policy_of(request.row).affinity {
             Affinity::Coordinator => request.state.coordinators.values().all(|name| *name != host.name),
-            _ => beside(request.state, request.row, request.slot).is_some_and(|best| best != id),
+            _ => beside(request.state, request.row, request.slot)
+                .or_else(|| single::server_host(request.state, request.row))
+                .is_some_and(|best| best != id),
         },
         without_mesh: host.conditions.iter().any(|it| it.code == "mesh-device")
             && jobs::policy(request.row).is_some(),

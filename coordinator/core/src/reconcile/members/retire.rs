@@ -13,6 +13,7 @@ use crate::facts::{brake, jobs, kind_of, layout_of, placed_layout, prerequisites
 use crate::kind::{Affinity, Layout, MemberFacts, REPLACE_DATA_AFTER};
 use crate::model::program;
 use crate::placement::scheduler::{beside, choose};
+use crate::placement::single::server_host;
 use crate::plan::needs_secret_of;
 use crate::reconcile::fenced;
 use crate::reconcile::hosts::drain::failed_lately;
@@ -300,7 +301,10 @@ fn lost(
 ) -> Option<Act> {
     let members = state.members_of(name);
     let (slot, (member, row)) = members.iter().find(|(_, (id, row))| {
-        may_replace(state, name, service, *id, row, now).is_ok() && is_free(*id, row)
+        // On another host, the etcd or pooler of a single server would serve nothing, and be a second host to depend on.
+        may_replace(state, name, service, *id, row, now).is_ok()
+            && server_host(state, service) != Some(&row.host)
+            && is_free(*id, row)
     })?;
     let why = format!("host {} is down, so it is being replaced", state.host_name(&row.host));
     // If only a newer revision is exclusive, the slot need not wait for this member to stop.
