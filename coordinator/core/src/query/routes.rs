@@ -7,8 +7,9 @@ use muster_model::spec::{
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{PlanSection, PlanView};
 
+use crate::facts::backends::may_receive;
 use crate::kind::Kind as _;
-use crate::kind::routing::Route;
+use crate::kind::routing::{Route, Upstream};
 use crate::kinds::gateway::{Gateway, Settings, cookie_filter, has_loaded, routes};
 use crate::placement::scheduler::not_allowed;
 use crate::plan::certificates::gateway::{self as secrets, Host};
@@ -104,7 +105,8 @@ pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
         own.retain(|route| gateway == name || route.upstream.service == *name);
         for route in &own {
             let (url, upstream) = (routes::url(Settings::of(&row.spec), &route.spec), &route.upstream);
-            let backends = match upstream.servers.len() {
+            let backends = match ready_backends(state, upstream) {
+                0 => "no ready backend".to_owned(),
                 1 => "1 backend".to_owned(),
                 count => format!("{count} backends"),
             };
@@ -118,6 +120,13 @@ pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
         lines.extend(shown.map(|host| certificate(state, host, now)));
     }
     lines
+}
+
+/// While no member is ready, the gateways try all of them. Those do not count.
+fn ready_backends(state: &State, upstream: &Upstream) -> usize {
+    let members = state.family(&upstream.service).flat_map(|(name, _)| state.members.of(name));
+    let ready = members.filter(|(_, row)| may_receive(state, row)).flat_map(|(_, row)| &row.addresses);
+    ready.filter(|own| upstream.servers.iter().any(|server| *server.ip() == own.address)).count()
 }
 
 /// Disabled routes, certificates that need attention, and members that do not load their configuration.

@@ -513,7 +513,7 @@ fn settle(
         }
         (true, Some(_)) => None,
         (true, None) => Some(mark(turn, member, Some(turn.now), reason::member_soaking(&title))),
-        (false, Some(_)) => Some(mark(turn, member, None, waits_for(&title, row))),
+        (false, Some(_)) => Some(mark(turn, member, None, waits_for(turn.state, &title, row))),
         (false, None) if needs_newer_rendering(turn, facts, kind, member) => {
             let copies = matches!(turn.operation.kind, OperationKind::Replace { .. });
             recreate(turn, facts, kind, member, if copies { COPY_SPAN } else { policy.deadline.0 })
@@ -522,8 +522,9 @@ fn settle(
             let observed = turn.state.members.get(&member).and_then(|m| m.observed.as_ref());
             let successor = observed.map(|seen| seen.successor.as_str()).filter(|why| !why.is_empty());
             let kept = successor.map(|why| reason::waiting_for_new_container(&title, why));
-            replace::extended(turn, row)
-                .or_else(|| turn.wait(policy.deadline.0, &kept.unwrap_or_else(|| waits_for(&title, row))))
+            replace::extended(turn, row).or_else(|| {
+                turn.wait(policy.deadline.0, &kept.unwrap_or_else(|| waits_for(turn.state, &title, row)))
+            })
         }
     }
 }
@@ -597,8 +598,11 @@ fn mark(turn: &Turn<'_>, member: MemberId, good_since: Option<Timestamp>, status
 }
 
 /// Why the operation is waiting for this member.
-fn waits_for(title: &str, row: &MemberFacts) -> Reason {
-    let what = match &row.seen {
+fn waits_for(state: &State, title: &str, row: &MemberFacts) -> Reason {
+    // A failing container can be of another revision, or be absent between two attempts.
+    let last = state.members.get(&row.member).and_then(|member| member.observed.as_ref());
+    let failing = last.filter(|seen| !seen.ready && (!seen.detail.is_empty() || seen.failure.is_some()));
+    let what = match row.seen.as_ref().or(failing) {
         _ if !row.host_up && row.scheduling == Scheduling::Maintenance => host_in_maintenance(),
         _ if !row.host_up => host_down(),
         None => reason::container_not_reported(),
