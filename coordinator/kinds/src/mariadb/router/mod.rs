@@ -15,8 +15,8 @@ use muster_state::model::observed::Observed;
 use self::choice::Router;
 use crate::kind::settings::Fields;
 use crate::kind::{
-    Kind, Layout, Lifecycle, Problem, RenderContext, SecretNeed, ServiceFacts, Survivability, UpdateStep,
-    parts,
+    Correction, Kind, Layout, Lifecycle, Problem, RenderContext, SecretNeed, ServiceFacts, Survivability,
+    UpdateStep, parts,
 };
 
 /// The warning that `muster plan` shows for `read_write_split`.
@@ -95,6 +95,13 @@ impl Kind for SqlRouter {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context, self.0, Settings::of(context.spec))
+    }
+
+    fn corrections(&self, _spec: &ServiceSpec) -> &'static [Correction] {
+        match self.0 {
+            Router::Proxysql => &[render::SERVER_VERSION],
+            Router::Maxscale | Router::Haproxy => &[],
+        }
     }
 
     /// Ready means that the router accepts connections. It does not imply that a backend is available.

@@ -9,7 +9,8 @@ use muster_model::plan::{Ask, FileSpec, Limits, OnChange, Rendered, StopSpec, Tm
 
 use super::choice::Router;
 use super::{Settings, admin_secret};
-use crate::kind::{Peer, RenderContext, parts};
+use crate::kind::correction::Part;
+use crate::kind::{Correction, Peer, RenderContext, parts};
 use crate::mariadb::render::secret;
 use crate::mariadb::settings::Settings as Owner;
 use crate::mariadb::{MONITOR, PORT, READ_PORT};
@@ -22,6 +23,22 @@ const MAXSCALE: &str = include_str!("maxscale.cnf");
 const WEIGHT: u32 = 1_000;
 /// An arbitrary user, as which the operator's image must be able to run.
 const USER: UserIds = UserIds { uid: 5000, gid: 5000 };
+
+const PROXYSQL_FILE: &str = "/muster/proxysql.cnf";
+/// The first stable release of each series, as it announces itself. Before 11, MariaDB adds a prefix that drivers expect.
+const VERSION_10: &str = "    server_version=\"5.5.5-10.11.2-MariaDB\"\n";
+const VERSION_11: &str = "    server_version=\"11.8.2-MariaDB\"\n";
+
+/// Drivers choose their SQL dialect by the announced version.
+pub const SERVER_VERSION: Correction = Correction {
+    code: "proxysql-server-version",
+    summary: "ProxySQL announces MariaDB to clients instead of MySQL",
+    is_in: |rendered| rendered.files.iter().any(|file| file.content.contains("server_version=")),
+    parts: &[
+        Part::Text { path: PROXYSQL_FILE, old: "", new: VERSION_10 },
+        Part::Text { path: PROXYSQL_FILE, old: "", new: VERSION_11 },
+    ],
+};
 
 pub const LIMITS: Limits =
     Limits { memory_bytes: 256 * parts::MIB, cpu_millis: 0, pids: 200, shm_bytes: 16 * parts::MIB };
@@ -38,10 +55,9 @@ pub fn render(context: &RenderContext<'_>, router: Router, settings: &Settings) 
         Router::Maxscale => {
             ("/run/maxscale", &["maxscale", "--nodaemon", "--log=stdout", "--config=/muster/maxscale.cnf"])
         }
-        Router::Proxysql | Router::Haproxy => (
-            "/run/proxysql",
-            &["proxysql", "-f", "--initial", "-D", "/run/proxysql", "-c", "/muster/proxysql.cnf"],
-        ),
+        Router::Proxysql | Router::Haproxy => {
+            ("/run/proxysql", &["proxysql", "-f", "--initial", "-D", "/run/proxysql", "-c", PROXYSQL_FILE])
+        }
     };
     Rendered {
         image: settings.image.clone(),
@@ -72,10 +88,9 @@ fn file(context: &RenderContext<'_>, router: Router) -> Option<FileSpec> {
     let target = Target { service, settings: Owner::of(spec), members };
     let (path, content) = match router {
         Router::Maxscale => ("/muster/maxscale.cnf", maxscale(&target)),
-        Router::Proxysql | Router::Haproxy => (
-            "/muster/proxysql.cnf",
-            proxysql(&target).replace("@ADMIN@", &of(&admin_secret(context.service))),
-        ),
+        Router::Proxysql | Router::Haproxy => {
+            (PROXYSQL_FILE, proxysql(&target).replace("@ADMIN@", &of(&admin_secret(context.service))))
+        }
     };
     let content = content
         .replace("@SERVICE@", service.as_str())
@@ -118,7 +133,9 @@ fn proxysql(target: &Target<'_>) -> String {
     // `writer_is_also_reader`: 1 makes every member a reader, 2 all but the writer.
     let (readers, rules) =
         if target.settings.read_write_split { ("2", RULES_SPLIT) } else { ("1", RULES_BY_PORT) };
+    let is_10 = target.settings.engine.version.is_none_or(|version| version.name == "10.11");
     PROXYSQL
+        .replace("@VERSION@", if is_10 { VERSION_10 } else { VERSION_11 })
         .replace("@READERS@", readers)
         .replace("@RULES@", rules)
         .replace("@SERVERS@", &servers.join(",\n"))
