@@ -21,6 +21,16 @@ pub fn resolve(spec: &str, passwd: &str, group: &str) -> Result<UserIds, String>
     Ok(ids)
 }
 
+/// `passwd` with an entry for `user`. The home directory is the one that Docker gives a user without an entry.
+#[must_use]
+pub fn with_entry(passwd: &str, UserIds { uid, gid }: UserIds) -> String {
+    if find(passwd, &uid.to_string()).is_some() {
+        return passwd.to_owned();
+    }
+    let separator = if passwd.is_empty() || passwd.ends_with('\n') { "" } else { "\n" };
+    format!("{passwd}{separator}muster:x:{uid}:{gid}::/:/bin/sh\n")
+}
+
 /// Whether a container can change to other users, who then need access to its files and directories.
 #[must_use]
 pub fn can_switch(user: UserIds, capabilities: &[String]) -> bool {
@@ -50,6 +60,17 @@ mod tests {
     const PASSWD: &str =
         "root:x:0:0::/root:/bin/sh\n# comment\n\nbroken\nnode:x:1000:1001::/home/node:/bin/sh\n";
     const GROUP: &str = "root:x:0:\nstaff:x:50:node\n";
+
+    #[test]
+    fn an_entry_is_added_only_for_an_unknown_id() {
+        let user = UserIds { uid: 10_001, gid: 10_001 };
+        for passwd in ["", PASSWD, PASSWD.trim_end()] {
+            let extended = with_entry(passwd, user);
+            assert!(extended.starts_with(passwd));
+            assert_eq!(resolve("muster", &extended, ""), Ok(user));
+            assert_eq!(with_entry(&extended, user), extended);
+        }
+    }
 
     #[test]
     fn names_and_numbers_resolve_as_in_docker() {

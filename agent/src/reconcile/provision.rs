@@ -1,10 +1,11 @@
 //! Provides what a container needs on the host immediately before it is created or started: its user, volumes and files.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use muster_model::observed::Refusal;
-use muster_model::plan::{HostPlan, MemberPlan, UserIds, VolumeSpec};
+use muster_model::plan::{APP_USER, HostPlan, MemberPlan, UserIds, VolumeSpec};
 use muster_runtime::simulated;
 
 use crate::container::host_mounts::Protection;
@@ -14,6 +15,8 @@ use crate::container::{launcher, options, profile, user};
 use crate::reconcile::step_error::StepError;
 use crate::shared::Shared;
 use crate::storage::files::FilesError;
+
+const PASSWD: &str = "/etc/passwd";
 
 /// Prepares everything that a new container mounts, and returns its definition.
 pub(super) async fn for_create(
@@ -33,6 +36,10 @@ pub(super) async fn for_create(
     }
     wanted.deviations.host_mounts = host_mounts(shared, member).await?;
     provide(shared, plan, member, wanted.user).await?;
+    if needs_passwd(member, &wanted) && provide_passwd(shared, member, &wanted).await? {
+        let source = shared.files.passwd(member.member);
+        wanted.mounts.push(Bind { source, target: PASSWD.to_owned(), read_only: true });
+    }
     Ok(wanted)
 }
 
@@ -45,7 +52,43 @@ pub(super) async fn for_start(
     let user = shared.state().host.user(member).unwrap_or(member.rendered.user);
     // Docker resolves their paths again at every start.
     host_mounts(shared, member).await?;
-    provide(shared, plan, member, user).await
+    provide(shared, plan, member, user).await?;
+    let container = profile::container(plan, member, &shared.places(member.member), false);
+    // A reboot deletes it.
+    if needs_passwd(member, &container) && !shared.files.passwd(member.member).exists() {
+        provide_passwd(shared, member, &container).await?;
+    }
+    Ok(())
+}
+
+/// Whether the container runs as [`APP_USER`], with the `/etc/passwd` of its image.
+fn needs_passwd(member: &MemberPlan, container: &NewContainer) -> bool {
+    let mounts = container.mounts.iter().chain(&container.deviations.host_mounts).map(|mount| &mount.target);
+    member.rendered.user == APP_USER
+        && member.rendered.options.user.is_none()
+        && !mounts.chain(container.tmpfs.keys()).any(|target| Path::new(PASSWD).starts_with(target))
+}
+
+/// Writes the image's `/etc/passwd` with [`APP_USER`]. False if it cannot be read, which must not prevent a start.
+async fn provide_passwd(
+    shared: &Shared,
+    member: &MemberPlan,
+    container: &NewContainer,
+) -> Result<bool, StepError> {
+    let read = async {
+        let reader = ImageReader::open(shared.runtime.as_ref(), container).await?;
+        let text = reader.text(PASSWD).await;
+        reader.close().await;
+        text
+    };
+    match read.await {
+        Ok(text) => shared.files.write_passwd(member, &user::with_entry(&text, APP_USER)).map_err(files)?,
+        Err(error) => {
+            tracing::warn!(member = %member.member, %error, "cannot read the image's users");
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 async fn host_mounts(shared: &Shared, member: &MemberPlan) -> Result<Vec<Bind>, StepError> {
@@ -66,7 +109,7 @@ async fn host_mounts(shared: &Shared, member: &MemberPlan) -> Result<Vec<Bind>, 
 
 async fn look_up(shared: &Shared, container: &NewContainer, spec: &str) -> Result<UserIds, StepError> {
     let reader = ImageReader::open(shared.runtime.as_ref(), container).await?;
-    let (passwd, group) = (reader.text("/etc/passwd").await, reader.text("/etc/group").await);
+    let (passwd, group) = (reader.text(PASSWD).await, reader.text("/etc/group").await);
     reader.close().await;
     user::resolve(spec, &passwd?, &group?).map_err(setup)
 }

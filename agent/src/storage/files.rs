@@ -186,6 +186,21 @@ impl Files {
         write(&path, content.expose(), 0o400, user, true).map_err(at(&path))
     }
 
+    /// Where the file is that replaces a member's `/etc/passwd`.
+    #[must_use]
+    pub fn passwd(&self, member: MemberId) -> PathBuf {
+        self.of(member).join("passwd")
+    }
+
+    /// Writes [`Self::passwd`].
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn write_passwd(&self, member: &MemberPlan, content: &str) -> Result<(), FilesError> {
+        let path = self.passwd(member.member);
+        write(&path, content.as_bytes(), 0o444, member.rendered.user, true).map_err(at(&path))
+    }
+
     /// The member has read its files, or reads them now because it starts: no action is due any more but those that failed.
     pub fn reloaded(&self, member: MemberId, failed: &BTreeSet<String>) {
         let noted = self.of(member).join(DUE);

@@ -10,6 +10,9 @@ use crate::ids::{MemberId, Name};
 /// The agent feature that applies [`ContainerOptions`].
 pub const OPTIONS_FEATURE: &str = "container-options";
 
+/// The user of an app that sets none. Images do not know it, so the agent adds it to `/etc/passwd`.
+pub const APP_USER: super::UserIds = super::UserIds { uid: 10_001, gid: 10_001 };
+
 /// The only capabilities that an agent adds to a container: those that entrypoints need to prepare files and switch users.
 pub const ALLOWED_CAPABILITIES: [&str; 9] = [
     "CHOWN",

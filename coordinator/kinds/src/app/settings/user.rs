@@ -3,14 +3,13 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use muster_model::plan::{ImageUser, UserIds};
+use muster_model::plan::{APP_USER, ImageUser, UserIds};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::kind::settings::Fields;
 
-const DEFAULT_IDS: UserIds = UserIds { uid: 10_001, gid: 10_001 };
 /// The largest id that Docker accepts.
 const ID_MAX: u32 = i32::MAX.unsigned_abs();
 const HELP: &str = "write UID, \"UID:GID\", NAME, NAME:GROUP, root, or image for the image's own user";
@@ -28,7 +27,7 @@ impl User {
     pub const fn ids(&self) -> UserIds {
         match self {
             Self::Ids(ids) => *ids,
-            Self::Image(_) => DEFAULT_IDS,
+            Self::Image(_) => APP_USER,
         }
     }
 
@@ -67,7 +66,7 @@ impl JsonSchema for Written {
 
 pub fn read_user(fields: &mut Fields<'_>) -> User {
     let user = match fields.get("user", HELP) {
-        None => return User::Ids(DEFAULT_IDS),
+        None => return User::Ids(APP_USER),
         Some(Written(Value::String(text))) => {
             if let Ok(number) = text.parse::<u32>() {
                 fields.store_as("user", number.into());
@@ -79,7 +78,7 @@ pub fn read_user(fields: &mut Fields<'_>) -> User {
     };
     user.unwrap_or_else(|| {
         fields.problem("user", "invalid user", HELP);
-        User::Ids(DEFAULT_IDS)
+        User::Ids(APP_USER)
     })
 }
 
