@@ -55,7 +55,7 @@ pub fn rendered() -> Rendered {
         command: vec!["sleep".to_owned(), "1000".to_owned()],
         first_command: None,
         env: BTreeMap::new(),
-        user: UserIds { uid: 10_001, gid: 10_001 },
+        user: UserIds { uid: 10_002, gid: 10_002 },
         files: Vec::new(),
         volumes: Vec::new(),
         tmpfs: Vec::new(),

@@ -24,5 +24,11 @@ pub fn missing(spec: &ServiceSpec, platform: &PlatformSpec) -> BTreeSet<String> 
     if missing.is_empty() && !required.is_empty() && own.policy(spec).independent_members {
         missing.extend(empty_references(spec, platform));
     }
+    if own.policy(spec).changes_networks {
+        let networks = own.layout(&spec.kind, spec).networks.into_iter();
+        missing.extend(
+            networks.filter(|name| platform.network(name).is_none()).map(|name| format!("network `{name}`")),
+        );
+    }
     missing
 }

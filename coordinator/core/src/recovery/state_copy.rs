@@ -212,6 +212,7 @@ fn member_row(member: &Member) -> Member {
         phase,
         rendering: None,
         pending: None,
+        reserved: Vec::new(),
         started: false,
         parked: false,
         drain: None,
@@ -250,7 +251,6 @@ fn take(row: &mut Member, of_plan: &MemberPlan, note: Option<&RenderingNote>) {
         guard: of_plan.guard.clone().map(Arc::new),
         addresses: Vec::new(),
     });
-    row.reserved.clear();
     row.started = of_plan.run == Run::Running;
     row.addresses.clone_from(&of_plan.addresses);
     row.restarts = row.restarts.max(of_plan.restarts);
