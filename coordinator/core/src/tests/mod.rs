@@ -1,6 +1,7 @@
 //! Tests of the core as a whole: a platform in memory, with agents that do at once what their plan says.
 
 mod adopting;
+mod app_changes;
 mod app_secrets;
 mod backup_containers;
 mod backup_reports;

@@ -99,6 +99,17 @@ fn an_update_never_lowers_the_number_of_backends() {
 }
 
 #[test]
+fn joining_and_leaving_a_network_fails_no_request() {
+    let mut world = running(2, &json!({}));
+    for networks in [vec!["proxy", "dbnet"], vec!["proxy"]] {
+        world.apply_services(services("web:1", &json!({ "networks": networks })));
+        under_load(&mut world, 1, |state| {
+            is_at(state, "web", "web:1", 1) && members(state, "web")[0].addresses.len() == networks.len()
+        });
+    }
+}
+
+#[test]
 fn a_new_secret_value_is_an_update_like_any_other() {
     let mut world = World::for_apps(2);
     let services = services("web:1", &json!({ "env": { "KEY": "${secret:key}" } }));

@@ -18,7 +18,7 @@ use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::specs;
 
-const NAME: &str = "shop.example.test";
+pub const NAME: &str = "shop.example.test";
 /// Requests begin at this interval, however long earlier ones take.
 const INTERVAL: Duration = Duration::from_millis(25);
 const REQUESTS_MAX: usize = 12_000;
@@ -68,6 +68,15 @@ fn update(platform: &Platform, client: &Client, hosts: &[Host]) -> Result<Value>
         "from {first:?} to {last:?}"
     );
     Ok(json!({ "requests": requests.len(), "failed": 0 }))
+}
+
+/// Runs `act` under load for [`NAME`], and returns the number of requests, all of which must succeed.
+pub fn without_failure(
+    client: &Client,
+    gateways: &[Ipv4Addr],
+    act: impl FnOnce() -> Result<()>,
+) -> Result<usize> {
+    all_succeeded(under_load(client, gateways, act)?.1.iter())
 }
 
 fn lose_host(platform: &Platform, client: &Client, hosts: &[Host]) -> Result<Value> {

@@ -3,7 +3,7 @@
 mod certificates;
 mod drill;
 pub mod https;
-mod load;
+pub mod load;
 pub mod pebble;
 
 use std::time::Duration;
@@ -70,7 +70,7 @@ pub fn prepare(platform: &Platform) -> Result<()> {
 }
 
 /// A gateway named `edge` on these hosts. `more` is further fields, indented by four spaces.
-fn edge(hosts: &[muster_testbed::Host], more: &str) -> String {
+pub fn edge(hosts: &[muster_testbed::Host], more: &str) -> String {
     let names: Vec<&str> = hosts.iter().map(muster_testbed::Host::name).collect();
     format!(
         "  edge:\n    kind: gateway\n    place: {{ hosts: [{}] }}\n    drain: {{ delay: 0s, timeout: 1s }}\n{more}",

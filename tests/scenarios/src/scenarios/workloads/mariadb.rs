@@ -163,6 +163,7 @@ fn run(platform: &Platform) -> Result<Value> {
         })?;
         passes(platform, "old", &["events", "time_zones"])
     })?;
+    step("migrations without primary keys", || passes(platform, "shop", &["keyless_migrations"]))?;
     step("the guide", || guide(platform))?;
     for service in ["old", "shop"] {
         platform.cli.run(&["--yes", "service", "remove", service, "--destroy-data"])?;

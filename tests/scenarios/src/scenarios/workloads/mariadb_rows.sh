@@ -17,6 +17,12 @@ stored_programs() {
   is "$(q 'SELECT * FROM total')" 2
 }
 
+keyless_migrations() {
+  q 'CREATE TABLE posts_tags (post INT, tag INT); INSERT INTO posts_tags VALUES (1, 2);
+     CREATE TEMPORARY TABLE scratch (v INT); ALTER TABLE posts_tags ADD PRIMARY KEY (post, tag)'
+  is "$(q 'SELECT tag FROM posts_tags; DROP TABLE posts_tags')" 2
+}
+
 events() {
   q 'CREATE TABLE IF NOT EXISTS tick (id INT AUTO_INCREMENT PRIMARY KEY);
      CREATE EVENT IF NOT EXISTS ticks ON SCHEDULE EVERY 1 SECOND DO INSERT INTO tick VALUES (); DELETE FROM tick'

@@ -119,6 +119,10 @@ fn run(platform: &Platform) -> Result<Value> {
             "CREATE TABLE IF NOT EXISTS ledger (id bigserial PRIMARY KEY, at timestamptz DEFAULT clock_timestamp())",
         )
     })?;
+    step("the pool accepts timeouts as login parameters", || {
+        let options = "PGOPTIONS='-c statement_timeout=5000 -c lock_timeout=5000'";
+        shell(platform, &format!("{options} psql -X \"$(cat /muster/db/pool-url)\" -c 'SELECT 1'"))
+    })?;
     shell(platform, LOAD)?;
     step("a switchover causes no error", || moves_primary(platform, "switchover"))?;
     step("a second switchover causes no error", || moves_primary(platform, "switchover"))?;
