@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::runs::{is_at, members, with};
 use super::{World, host_id, name};
 use crate::reconcile::rollback_of;
+use crate::state::command::{Command, CommandKind};
 use crate::state::{Member, OperationKind, State};
 
 fn services(more: &Value) -> Value {
@@ -103,7 +104,9 @@ fn an_existing_member_keeps_sigterm_until_it_is_re_created() {
 fn members_that_all_hang_can_be_restarted() {
     let mut world = running(2, 2, &json!({ "replicas": 2 }));
     let ids = Vec::from_iter(world.state.members.of(&name("web")).map(|(id, _)| id));
-    let operation = world.request("web", OperationKind::Restart { slot: None });
+    let kind = OperationKind::Restart { slot: None };
+    let what = CommandKind::StartOperation { service: name("web"), kind, seen: None };
+    let operation = world.command(&Command::from_actor("admin", None, what)).unwrap().operation.unwrap();
     for _ in 0..120 {
         for id in &ids {
             let row = world.state.members.get_mut(*id).unwrap();

@@ -8,7 +8,7 @@ use super::reason::update as reason;
 use super::step::Turn;
 use super::{redundancy, surge, switchover};
 use crate::apply::PLATFORM;
-use crate::kind::{Kind, ServiceFacts, why_not_ready};
+use crate::kind::{Kind, MemberFacts, ServiceFacts, why_not_ready};
 use crate::reconcile::members::unguard::order;
 use crate::state::command::{Act, Advance};
 use crate::state::{Outcome, Step};
@@ -22,8 +22,15 @@ pub fn restart(
 ) -> Option<Advance> {
     let policy = turn.policy();
     let leads = |slot: u32| kind.leads(facts, slot);
+    // A member that is not ready has nothing to hand over or wait for, if an operator names it or it is in no cluster.
+    let is_stuck = |member: &MemberFacts| {
+        (slot.is_some() || kind.policy(facts.spec).independent_members)
+            && turn.operation.actor != PLATFORM
+            && member.host_up
+            && member.seen.as_ref().is_some_and(|seen| !seen.ready)
+    };
     let known = facts.members.iter().filter(|m| turn.operation.todo.contains(&m.member));
-    let Some(next) = known.min_by_key(|m| (leads(m.slot), m.slot)) else {
+    let Some(next) = known.min_by_key(|m| (!is_stuck(m), leads(m.slot), m.slot)) else {
         // After a resume, a restarted member may still not be ready. Members that were never restarted are new.
         let was_restarted = |id: MemberId| turn.state.members.get(&id).is_some_and(|row| row.restarts > 0);
         let mut requested = facts
@@ -40,10 +47,7 @@ pub fn restart(
         // The agent may only be unreachable, and the member may be needed by the time the restart arrives.
         return turn.wait(policy.deadline.0, &why_not_ready(facts, next));
     }
-    // A member that an operator names, and that is not ready, has nothing to hand over and nothing to wait for.
-    let is_stuck = slot.is_some()
-        && turn.operation.actor != PLATFORM
-        && next.seen.as_ref().is_some_and(|seen| !seen.ready);
+    let is_stuck = is_stuck(next);
     let heir = kind.heir(facts, next.slot);
     if !is_stuck && leads(next.slot) && kind.switchover(facts, heir).is_ok() {
         return if turn.backoff_elapsed() { switchover::begin(turn, facts, kind, heir) } else { None };
