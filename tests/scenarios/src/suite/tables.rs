@@ -36,6 +36,7 @@ pub(super) const TABLES: &[Table] = &[
     Table { scenarios: s::apps::platform::SCENARIOS, prepare: s::apps::platform::prepare },
     Table { scenarios: s::apps::images::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::apps::jobs::SCENARIOS, prepare: s::gateway::prepare },
+    Table { scenarios: s::apps::changes::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: s::apps::secrets::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::apps::real::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: s::site::SCENARIOS, prepare: s::gateway::prepare },
