@@ -212,6 +212,7 @@ fn member_row(member: &Member) -> Member {
         phase,
         rendering: None,
         pending: None,
+        reserved: Vec::new(),
         started: false,
         parked: false,
         drain: None,
@@ -248,6 +249,7 @@ fn take(row: &mut Member, of_plan: &MemberPlan, note: Option<&RenderingNote>) {
         hash,
         rendered: Arc::new(of_plan.rendered.clone()),
         guard: of_plan.guard.clone().map(Arc::new),
+        addresses: Vec::new(),
     });
     row.started = of_plan.run == Run::Running;
     row.addresses.clone_from(&of_plan.addresses);

@@ -5,6 +5,7 @@ mod container_tests;
 mod jobs;
 mod literal_secrets;
 mod oidc;
+mod probe;
 mod reason;
 #[cfg(test)]
 mod reference_tests;
@@ -26,7 +27,7 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
 pub use self::jobs::{schedule_problem, timezone_problem};
-use self::settings::Settings;
+use self::settings::{AppProbe, Settings};
 pub use self::unresolved::empty_references;
 use muster_model::reason::Reason;
 use muster_state::model::observed::Observed;
@@ -66,6 +67,8 @@ impl Kind for App {
         let settings = Settings::of(spec);
         Policy {
             independent_members: true,
+            changes_networks: true,
+            probe_headers: matches!(&settings.probe, Some((AppProbe::Http { origin, .. }, ..)) if origin.is_set()),
             per_host: settings.host.per_host,
             standby: settings.standby,
             ..Policy::DEFAULT
@@ -101,7 +104,13 @@ impl Kind for App {
     }
 
     fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
-        if Settings::of(spec).probe.is_some() { &[watchdog::APP_RESTARTS] } else { &[] }
+        let settings = Settings::of(spec);
+        match (settings.probe.is_some(), settings.stop.signal.is_empty()) {
+            (true, true) => &[watchdog::APP_RESTARTS, render::IMAGE_STOP_SIGNAL],
+            (true, false) => &[watchdog::APP_RESTARTS],
+            (false, true) => &[render::IMAGE_STOP_SIGNAL],
+            (false, false) => &[],
+        }
     }
 
     fn watchdog(&self, rendered: &Rendered) -> Option<Watchdog> {
@@ -114,18 +123,16 @@ impl Kind for App {
         if !seen.running {
             return crash_hint::explained(seen, status);
         }
-        let answer = parts::answer(status, "ready").map(|answer| answer.ok);
-        seen.ready = match Settings::of(spec).probe {
-            Some(_) => answer == Some(true),
-            None => true,
-        };
-        if !seen.ready {
-            seen.detail =
-                if answer.is_some() { "health check fails" } else { "waiting for the first health check" }
-                    .to_owned();
+        match &Settings::of(spec).probe {
+            Some((check, ..)) => probe::observe(&mut seen, check, status),
+            None => seen.ready = true,
         }
         seen.caught_up = seen.ready;
         crash_hint::explained(seen, status)
+    }
+
+    fn carry_over(&self, last: &Observed, seen: Observed) -> Observed {
+        probe::carry_over(last, seen)
     }
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
@@ -175,6 +182,10 @@ impl Configurable for App {
                 settings::command::read_argv(fields, "entrypoint");
             });
         }
+    }
+
+    fn complete(&self, spec: &mut ServiceSpec, present: Option<&ServiceSpec>) {
+        probe::complete(spec, present);
     }
 
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {

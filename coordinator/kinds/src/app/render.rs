@@ -5,16 +5,25 @@ use std::net::Ipv4Addr;
 
 use muster_model::network::{Audience, Protocol};
 use muster_model::plan::{
-    Ask, ContainerOptions, FileSpec, Limits, OnChange, PortSpec, Rendered, SharedVolume, VolumeSpec,
+    Ask, ContainerOptions, FileSpec, HttpAsk, Limits, OnChange, PortSpec, Rendered, SharedVolume, VolumeSpec,
 };
 
 use super::references::Scope;
 use super::settings::{AppProbe, AppVolume, Settings, Use};
 use crate::kind;
-use crate::kind::{CONSOLE, RenderContext, parts, tls};
+use crate::kind::correction::Part;
+use crate::kind::{CONSOLE, Correction, RenderContext, parts, tls};
 
 pub const LIMITS: Limits =
     Limits { memory_bytes: 256 * parts::MIB, cpu_millis: 0, pids: 200, shm_bytes: 64 * parts::MIB };
+
+/// Earlier versions sent `SIGTERM` to every app without `stop.signal`.
+pub const IMAGE_STOP_SIGNAL: Correction = Correction {
+    code: "app-stop-signal",
+    summary: "a member is stopped with its image's STOPSIGNAL",
+    is_in: |rendered| rendered.stop.signal.is_empty(),
+    parts: &[Part::Stop],
+};
 
 const HOSTS: &str = "/etc/hosts";
 
@@ -26,7 +35,10 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
 pub fn render_with(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     let probes = settings.probe.iter().map(|(probe, every_ms, timeout_ms)| {
         let ask = match probe.clone() {
-            AppProbe::Http { port, path } => Ask::Http(parts::http("GET", port, &path)),
+            AppProbe::Http { port, path, origin } => Ask::Http(HttpAsk {
+                headers: origin.headers(context.spec, port),
+                ..parts::http("GET", port, &path)
+            }),
             AppProbe::Tcp { port } => Ask::Tcp { port },
             AppProbe::Exec { argv } => Ask::Exec { argv },
         };
@@ -170,13 +182,17 @@ fn names(context: &RenderContext<'_>, settings: &Settings, files: &[FileSpec]) -
         let Some(used) = context.uses.get(&using.service) else { continue };
         let Some(kind) = kind(used.spec.kind.as_str()) else { continue };
         // Its proxies may be in further networks, for browsers, where they do not serve programs.
-        let serves = kind.layout(&using.service, used.spec).networks;
-        let Some(common) = serves.iter().find(|network| settings.networks.contains(network)) else {
-            continue;
-        };
+        let mut common = kind.layout(&using.service, used.spec).networks;
+        common.retain(|network| settings.networks.contains(network));
+        if kind.policy(used.spec).changes_networks {
+            // During its update, some members are still in the networks of an earlier revision.
+            common.extend_from_slice(&settings.networks);
+        }
         let servers = used.children.get(&parts::known_name("proxy")).unwrap_or(&used.peers);
-        let addresses: BTreeSet<Ipv4Addr> =
-            servers.iter().filter_map(|peer| peer.addresses.get(common).copied()).collect();
+        let addresses: BTreeSet<Ipv4Addr> = servers
+            .iter()
+            .filter_map(|peer| common.iter().find_map(|network| peer.addresses.get(network).copied()))
+            .collect();
         lines.extend(addresses.iter().map(|address| format!("{address} {}", using.service)));
     }
     Some(parts::file(HOSTS, lines.join("\n") + "\n", 0o444, OnChange::None))

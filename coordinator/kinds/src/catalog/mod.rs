@@ -79,7 +79,8 @@ impl Kind for Catalog {
     }
 
     fn policy(&self, spec: &ServiceSpec) -> Policy {
-        App.policy(spec)
+        // A manifest's templates can name the addresses of peers.
+        Policy { changes_networks: false, ..App.policy(spec) }
     }
 
     fn layout(&self, name: &Name, spec: &ServiceSpec) -> Layout {
@@ -155,6 +156,10 @@ impl Kind for Catalog {
         let mut seen = App.interpret(spec, status);
         setup::observe(&mut seen, status);
         seen
+    }
+
+    fn carry_over(&self, last: &Observed, seen: Observed) -> Observed {
+        App.carry_over(last, seen)
     }
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {

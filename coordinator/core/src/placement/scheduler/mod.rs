@@ -16,6 +16,7 @@ use crate::facts::{jobs, per_host, policy_of};
 use crate::kind::{Affinity, Layout};
 use crate::model::addresses;
 use crate::placement::shared_volumes::companions;
+use crate::placement::single;
 use crate::state::command::NewBlock;
 use crate::state::{Host, Member, Phase, Service, State};
 
@@ -112,6 +113,24 @@ pub(crate) struct Request<'a> {
 /// Chooses a host for a slot of the service. A member that is in it does not count: it is to be replaced.
 pub fn choose(state: &State, service: &Name, layout: &Layout, slot: u32) -> Result<Choice, NoHost> {
     let Some(row) = state.services.get(service) else { return Err(NoHost::default()) };
+    let followers = single::followers_memory(service, row);
+    if followers > 0 {
+        let mut together = layout.clone();
+        together.limits.memory_bytes += followers;
+        if let Ok(choice) = best_host(state, service, row, &together, slot) {
+            return Ok(choice);
+        }
+    }
+    best_host(state, service, row, layout, slot)
+}
+
+fn best_host(
+    state: &State,
+    service: &Name,
+    row: &Service,
+    layout: &Layout,
+    slot: u32,
+) -> Result<Choice, NoHost> {
     let planned = state.members.of(service).map(|(_, m)| m).filter(|m| m.is_planned());
     let siblings = planned.filter(|m| m.slot.index != slot).collect();
     let request =
@@ -171,6 +190,11 @@ pub fn outgrown(state: &State, member: &Member, before: &Layout, now: &Layout) -
     let (row, host) = (state.services.get(service)?, state.hosts.get(&member.host)?);
     let request =
         Request { state, service, row, layout: now, slot, siblings: Vec::new(), companions: Vec::new() };
+    if policy_of(row).changes_networks
+        && let Err(why) = missing_addresses(state, member, &now.networks)
+    {
+        return Some(why);
+    }
     filter::of_more(before, now).into_iter().find_map(|filter| filter(&request, &member.host, host).err())
 }
 
@@ -178,7 +202,7 @@ fn fit(request: &Request<'_>, id: &HostId, host: &Host) -> Result<Choice, Exclus
     for filter in filter::ALL {
         filter(request, id, host)?;
     }
-    let (addresses, blocks) = find_addresses(request, id)?;
+    let (addresses, blocks) = find_addresses(request.state, &request.layout.networks, id)?;
     Ok(Choice { host: id.clone(), addresses, blocks })
 }
 
@@ -193,7 +217,9 @@ fn score(request: &Request<'_>, id: &HostId, host: &Host) -> Score {
     Score {
         astray: match policy_of(request.row).affinity {
             Affinity::Coordinator => request.state.coordinators.values().all(|name| *name != host.name),
-            _ => beside(request.state, request.row, request.slot).is_some_and(|best| best != id),
+            _ => beside(request.state, request.row, request.slot)
+                .or_else(|| single::server_host(request.state, request.row))
+                .is_some_and(|best| best != id),
         },
         without_mesh: host.conditions.iter().any(|it| it.code == "mesh-device")
             && jobs::policy(request.row).is_some(),
@@ -228,11 +254,26 @@ pub(crate) fn beside<'a>(state: &'a State, row: &Service, slot: u32) -> Option<&
     state.members.values().find(looked_after).map(|member| &member.host)
 }
 
-fn find_addresses(request: &Request<'_>, id: &HostId) -> Result<(Vec<Attachment>, Vec<NewBlock>), Exclusion> {
+/// Free addresses on a member's host, in those of `networks` in which it holds none.
+pub(crate) fn missing_addresses(
+    state: &State,
+    member: &Member,
+    networks: &[Name],
+) -> Result<(Vec<Attachment>, Vec<NewBlock>), Exclusion> {
+    let missing: BTreeSet<&Name> =
+        networks.iter().filter(|network| !member.holds_address_in(network)).collect();
+    find_addresses(state, missing, &member.host)
+}
+
+fn find_addresses<'a>(
+    state: &State,
+    networks: impl IntoIterator<Item = &'a Name>,
+    id: &HostId,
+) -> Result<(Vec<Attachment>, Vec<NewBlock>), Exclusion> {
     let mut addresses = Vec::new();
     let mut blocks = Vec::new();
-    for network in &request.layout.networks {
-        let (address, block) = find_address(request.state, network, id)?;
+    for network in networks {
+        let (address, block) = find_address(state, network, id)?;
         addresses.push(Attachment { network: network.clone(), address });
         blocks.extend(block.map(|net| NewBlock { network: network.clone(), net }));
     }
@@ -250,7 +291,8 @@ fn find_address(
         return Err(Exclusion::NetworkUndefined(network.clone()));
     };
     // A block is one host's: its addresses are nobody's elsewhere.
-    let here = state.members_on(id).flat_map(|(_, member)| &member.addresses).chain(state.kept_addresses(id));
+    let here =
+        state.members_on(id).flat_map(|(_, member)| member.held_addresses()).chain(state.kept_addresses(id));
     let taken: BTreeSet<Ipv4Addr> = here.filter(|a| a.network == *network).map(|a| a.address).collect();
     let own = state.blocks_of(network, id);
     if own.iter().any(|block| !subnet.contains(block)) {
