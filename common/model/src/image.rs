@@ -1,5 +1,6 @@
 //! Images on hosts, and on their way there.
 
+pub mod layers;
 pub mod pin;
 pub mod query;
 pub mod reference;

@@ -33,6 +33,12 @@ impl Spool {
         Self { dir: dir.to_owned() }
     }
 
+    /// The directory, which may not exist yet.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.dir
+    }
+
     /// Where an archive is kept.
     #[must_use]
     pub fn path(&self, sha256: &str) -> PathBuf {

@@ -17,6 +17,13 @@ pub enum ImageQuery {
         /// The image names of interest.
         names: Vec<String>,
     },
+    /// How many of an image's lowest layers a push can omit: `u32`.
+    Layers {
+        /// The image's content.
+        fingerprint: String,
+        /// Digests of its uncompressed layers.
+        layers: Vec<String>,
+    },
     /// What a tag stands for in a registry: `Result<`[`Manifest`]`, `[`ImageProblem`]`>`.
     Resolve {
         /// Registry and path.

@@ -5,6 +5,7 @@ mod agents;
 mod control;
 mod example;
 mod identity;
+mod layers;
 mod raft;
 mod schema;
 
@@ -35,11 +36,12 @@ struct Landed {
 
 /// Examples for each format of each package, the first format first. A later one has only messages with what is new;
 /// in those of earlier formats a new field has its default.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 4] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 5] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("control", vec![control::first(), control::second(), control::third()]),
         ("identity", vec![identity::first(), identity::second()]),
+        ("layers", vec![layers::first()]),
         ("raft", vec![raft::first(), raft::second()]),
     ]
 }
