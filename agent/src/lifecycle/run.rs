@@ -139,6 +139,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
         architecture: native_architecture().to_owned(),
         features: vec![
             PINS_FEATURE.to_owned(),
+            muster_model::image::layers::LAYERS_FEATURE.to_owned(),
             muster_model::plan::FENCING.to_owned(),
             muster_model::connection::TUNNEL_FEATURE.to_owned(),
             OPTIONS_FEATURE.to_owned(),

@@ -14,7 +14,7 @@ impl Leader {
                 // If the session has ended just now it is said again later.
                 let _ = self.parts.sessions.send(&host, to_agent::Message::Image(offer));
             }
-            tokio::time::sleep(TICK).await;
+            tokio::time::timeout(TICK, self.parts.pushes.changed()).await.ok();
         }
     }
 }

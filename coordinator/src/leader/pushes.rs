@@ -7,10 +7,11 @@ use std::time::Duration;
 use muster_model::ids::{HostId, Name};
 use muster_model::image::{PushHostView, PushState, PushView};
 use muster_proto::agents::{ImageBuild, ImageOffer};
+use tokio::sync::Notify;
 
 /// Hosts that fetch at the same time: bounds what the coordinator holds in memory and sends at once.
 pub const AT_ONCE: usize = 4;
-/// Pushes that are remembered, and those that are under way.
+/// Pushes that are remembered, and those of one owner that are under way.
 const REMEMBERED: usize = 32;
 const UNDER_WAY: usize = 2;
 /// A question without an answer is asked again.
@@ -47,11 +48,26 @@ pub struct Order {
     pub purpose: Purpose,
 }
 
+impl Order {
+    /// Absent for admins and the leader, who share their pushes.
+    fn owner(&self) -> Option<&str> {
+        match &self.purpose {
+            Purpose::Layers { owner } => owner.as_deref(),
+            _ => None,
+        }
+    }
+}
+
 /// What hosts do with an archive.
 #[derive(Debug, Clone)]
 pub enum Purpose {
     /// Load an operator's image.
     Push,
+    /// Verify and load a layered archive.
+    Layers {
+        /// Set if the caller may create only the order's names. Nobody else can then take part in the push.
+        owner: Option<String>,
+    },
     /// Load another host's image, and verify its content.
     Copy {
         /// The content.
@@ -90,7 +106,12 @@ struct Push {
 
 /// All of them; cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Pushes(Arc<Mutex<BTreeMap<String, Push>>>);
+pub struct Pushes {
+    all: Arc<Mutex<BTreeMap<String, Push>>>,
+    changed: Arc<Notify>,
+    /// Notifies all waiters when a part of an archive has been stored.
+    pub part_stored: Arc<Notify>,
+}
 
 impl Push {
     fn is_over(&self) -> bool {
@@ -112,6 +133,9 @@ impl Push {
     fn give_up_late(&mut self, now: Duration) {
         if now >= self.gives_up {
             self.fail_all("timed out: push the image again with a longer --timeout");
+        } else if self.order.owner().is_some() && !self.ready && now.saturating_sub(self.heard) >= IDLE {
+            // An open push delays copies between hosts, and pipelines are often cancelled.
+            self.fail_all("the upload stopped: push the image again");
         }
     }
 
@@ -144,20 +168,39 @@ impl Progress {
 
 impl Pushes {
     fn all(&self) -> MutexGuard<'_, BTreeMap<String, Push>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns when [`Self::due`] may have new offers.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Whether the push of this archive belongs to `owner`; see [`Purpose::Layers`].
+    #[must_use]
+    pub fn belongs_to(&self, sha256: &str, owner: Option<&str>) -> bool {
+        self.all().get(sha256).is_some_and(|push| push.order.owner() == owner)
     }
 
     /// Begins one, or goes on with it: hosts that failed are asked again.
     ///
     /// # Errors
-    /// Too many are under way.
+    /// Too many are under way, or another owner is pushing the same archive.
     pub fn begin(&self, order: Order, now: Duration) -> Result<(), String> {
         let mut all = self.all();
+        self.changed.notify_one();
         if let Some(push) = all.get_mut(&order.sha256).filter(|push| !push.is_over()) {
+            if push.order.owner() != order.owner() {
+                return Err(
+                    "another operator is pushing the same archive: wait until that completes".to_owned()
+                );
+            }
             push.join(order, now);
             return Ok(());
         }
-        let active = |push: &&Push| !push.is_over() && now.saturating_sub(push.heard) < IDLE;
+        let active = |push: &&Push| {
+            push.order.owner() == order.owner() && !push.is_over() && now.saturating_sub(push.heard) < IDLE
+        };
         let others: Vec<String> =
             all.values().filter(active).map(|push| push.order.names.join(", ")).collect();
         if others.len() >= UNDER_WAY {
@@ -196,6 +239,7 @@ impl Pushes {
     pub fn arrived(&self, sha256: &str, right: bool) {
         if let Some(push) = self.all().get_mut(sha256) {
             push.ready = right;
+            self.changed.notify_one();
             if !right {
                 push.fail_all(
                     "the archive that the coordinator received has the wrong checksum: push the image again",
@@ -233,6 +277,7 @@ impl Pushes {
             return;
         }
         progress.state = state;
+        self.changed.notify_one();
         text.clone_into(&mut progress.text);
         progress.last = Some(now);
     }
@@ -254,13 +299,15 @@ impl Pushes {
                 names: push.order.names.clone(),
                 ids: push.order.ids.clone(),
                 ready,
+                layered: matches!(push.order.purpose, Purpose::Layers { .. }),
+                restricted: push.order.owner().is_some(),
                 fingerprint: match &push.order.purpose {
                     Purpose::Copy { fingerprint, .. } => fingerprint.clone(),
-                    Purpose::Push | Purpose::Build(_) => String::new(),
+                    _ => String::new(),
                 },
                 build: match &push.order.purpose {
                     Purpose::Build(build) => Some(build.clone()),
-                    Purpose::Push | Purpose::Copy { .. } => None,
+                    _ => None,
                 },
             };
             for (id, host) in &mut push.hosts {

@@ -202,3 +202,25 @@ fn a_host_whose_load_was_interrupted_downloads_the_archive_again() {
     assert_eq!(pushes.due(&hosts, at(62)).len(), 1);
     assert!(pushes.may_fetch(&hosts[0], "a", 0, at(62)));
 }
+
+#[test]
+fn a_restricted_caller_cannot_join_or_block_other_pushes() {
+    let of = |owner: &str, sha256| Order {
+        purpose: Purpose::Layers { owner: Some(owner.to_owned()) },
+        ..order(sha256, 1)
+    };
+    let pushes = Pushes::default();
+    pushes.begin(of("ci", "a"), at(0)).unwrap();
+    pushes.begin(of("ci", "b"), at(0)).unwrap();
+    assert!(pushes.begin(of("ci", "c"), at(0)).is_err());
+    pushes.begin(order("c", 1), at(0)).unwrap();
+    for sha256 in ["a", "c"] {
+        assert!(pushes.begin(of("other", sha256), at(0)).is_err());
+        assert!(!pushes.belongs_to(sha256, Some("other")));
+    }
+    assert!(pushes.belongs_to("a", Some("ci")) && pushes.belongs_to("c", None));
+    let offers = pushes.due(&[host(1)], at(0));
+    assert_eq!([0, 1, 2].map(|at| offers[at].1.layered && offers[at].1.restricted), [true, true, false]);
+    assert!(pushes.over(IDLE).is_empty());
+    assert_eq!(pushes.under_way(), ["c"], "abandoned uploads end");
+}

@@ -1,6 +1,7 @@
 //! Takes an archive in part by part, from an operator or from a host, and verifies its digest.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use bytes::Bytes;
 use muster_model::image::IMAGE_PART;
@@ -11,6 +12,9 @@ use muster_runtime::tasks::{OnError, TaskGroup};
 use tonic::{Code, Status};
 
 use crate::leader::pushes::Pushes;
+
+/// How long a part that has overtaken others waits for them. It is then dropped, and the client sends it again.
+const REORDER: Duration = Duration::from_secs(3);
 
 /// Where archives go.
 pub struct Intake<'a> {
@@ -30,16 +34,29 @@ impl Intake<'_> {
                 "data: at most {IMAGE_PART} bytes, and none beyond the {size} of the archive"
             )));
         }
+        tokio::time::timeout(REORDER, self.reached(&sha256, offset)).await.ok();
         let (spool, digest) = (self.spool.clone(), sha256.clone());
         let added = simulated::blocking(move || spool.add(&digest, offset, &data)).await;
         let have = added.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| {
             let message = format!("the leading coordinator cannot store the archive: {error}");
             ErrorCode::LeaderFault.status(Code::ResourceExhausted, message)
         })?;
+        self.pushes.part_stored.notify_waiters();
         if have == size {
             self.verify(sha256);
         }
         Ok(have)
+    }
+
+    /// Returns once the archive has `offset` bytes.
+    async fn reached(&self, sha256: &str, offset: u64) {
+        loop {
+            let stored = self.pushes.part_stored.notified();
+            if self.spool.have(sha256) >= offset {
+                return;
+            }
+            stored.await;
+        }
     }
 
     /// Reads the complete archive in the background, which takes a while for a large one.

@@ -7,6 +7,7 @@ mod docker_content;
 mod docker_errors;
 pub mod docker_facts;
 mod docker_images;
+mod docker_layers;
 pub mod docker_leftovers;
 mod docker_logs;
 pub mod docker_networks;

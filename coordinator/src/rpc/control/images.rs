@@ -5,24 +5,38 @@ use std::time::Duration;
 use muster_core::state::State;
 use muster_core::state::command::CommandKind;
 use muster_model::ids::{HostId, Name};
+use muster_model::image::layers::{LAYERS_FEATURE, check_layers};
 use muster_model::image::pin::PINS_FEATURE;
+use muster_model::image::query::ImageQuery;
 use muster_model::image::{
     HostImagesView, IMAGE_MAX, IMAGE_NAMES_MAX, check_build_arguments, is_digest, is_image_name,
 };
 use muster_proto::agents::ImageBuild;
 use muster_proto::control as pb;
 use muster_runtime::error_code::ErrorCode;
-use muster_runtime::simulated;
-use tonic::{Code, Response, Status};
+use muster_runtime::identity::Role;
+use muster_runtime::{access, simulated};
+use tonic::{Code, Request, Response, Status};
 
 use super::{Controls, audited, host_of, view};
 use crate::cluster::group;
+use crate::leader::image_queries::ask;
 use crate::leader::pushes::{Order, Purpose};
 use crate::rpc::errors;
 use crate::rpc::intake::Intake;
 
 /// Longest time for one push.
 const DEADLINE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Longest wait for an agent to connect to a new leader, and the pause between two checks.
+const RECONNECT: (Duration, Duration) = (Duration::from_secs(3), Duration::from_millis(50));
+/// Longest wait for an agent to count its layers.
+const COUNT: Duration = Duration::from_secs(5);
+
+/// The owner of a caller's pushes. Every role but admin is restricted; see [`Purpose::Layers`].
+pub(super) fn owner<T>(request: &Request<T>) -> Result<Option<String>, Status> {
+    let identity = access::identity(request)?;
+    Ok((identity.role != Role::Admin).then(|| identity.to_string()))
+}
 
 impl Controls {
     pub(super) fn must_lead(&self) -> Result<(), Status> {
@@ -32,14 +46,49 @@ impl Controls {
         Err(errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()))
     }
 
+    pub(super) async fn layers_on_hosts(
+        &self,
+        request: pb::ImageLayersRequest,
+    ) -> Result<Response<pb::ImageLayersReply>, Status> {
+        self.must_lead()?;
+        check_layers(&request.layers).map_err(Status::invalid_argument)?;
+        if !request.fingerprint.strip_prefix("sha256:").is_some_and(is_digest) {
+            return Err(Status::invalid_argument(
+                "fingerprint: expected `sha256:` and 64 hexadecimal digits",
+            ));
+        }
+        let state = self.read().await?;
+        let hosts = hosts(&state, &request.hosts)?;
+        let query = ImageQuery::Layers { fingerprint: request.fingerprint, layers: request.layers };
+        let counts =
+            futures::future::join_all(hosts.iter().map(|(id, _)| self.layers_on(&state, id, &query))).await;
+        let present =
+            hosts.iter().zip(counts).filter_map(|((_, name), count)| Some((name.to_string(), count?)));
+        Ok(Response::new(pb::ImageLayersReply { present: present.collect() }))
+    }
+
+    async fn layers_on(&self, state: &State, host: &HostId, query: &ImageQuery) -> Option<u32> {
+        if !state.hosts.get(host)?.facts.supports(LAYERS_FEATURE) {
+            return Some(0);
+        }
+        let connected = async {
+            while !self.parts.sessions.views().contains_key(host) {
+                tokio::time::sleep(RECONNECT.1).await;
+            }
+        };
+        tokio::time::timeout(RECONNECT.0, connected).await.ok()?;
+        ask(&self.parts, host, query, COUNT).await.ok()
+    }
+
     pub(super) async fn begin_push(
         &self,
         actor: String,
+        owner: Option<String>,
         request: pb::BeginImageRequest,
     ) -> Result<Response<pb::ImageUpload>, Status> {
         self.must_lead()?;
         let state = self.read().await?;
-        let order = judged(&state, request)?;
+        let order = judged(&state, owner, request)?;
         let (sha256, size) = (order.sha256.clone(), order.size);
         let have = self.have(&sha256, size).await?;
         let names = audited(&order.names.join(", "));
@@ -49,6 +98,11 @@ impl Controls {
         self.propose(actor, None, CommandKind::Audit { action }).await?;
         let now = self.parts.clock.monotonic();
         self.parts.pushes.begin(order, now).map_err(Status::resource_exhausted)?;
+        // Only now is the file known not to be another owner's.
+        if have > size {
+            self.parts.spool.remove(&sha256);
+            return Ok(Response::new(pb::ImageUpload { have: 0 }));
+        }
         if have == size {
             self.intake().verify(sha256);
         }
@@ -59,12 +113,8 @@ impl Controls {
     async fn have(&self, sha256: &str, size: u64) -> Result<u64, Status> {
         let (spool, sha256) = (self.parts.spool.clone(), sha256.to_owned());
         let looked = simulated::blocking(move || {
-            let mut have = spool.have(&sha256);
-            if have > size {
-                spool.remove(&sha256);
-                have = 0;
-            }
-            let room = spool.room(size - have).map(|()| have);
+            let have = spool.have(&sha256);
+            let room = spool.room(size.saturating_sub(have)).map(|()| have);
             room.map_err(|why| format!("on the leading coordinator, {why}"))
         });
         let looked = looked.await.map_err(|error| Status::internal(error.to_string()))?;
@@ -73,11 +123,14 @@ impl Controls {
 
     pub(super) async fn take_part(
         &self,
+        owner: Option<String>,
         request: pb::SendImageRequest,
     ) -> Result<Response<pb::ImageUpload>, Status> {
         self.must_lead()?;
         let pb::SendImageRequest { sha256, offset, data } = request;
-        let size = self.parts.pushes.expected(&sha256, self.parts.clock.monotonic());
+        let is_own = self.parts.pushes.belongs_to(&sha256, owner.as_deref());
+        let size =
+            is_own.then(|| self.parts.pushes.expected(&sha256, self.parts.clock.monotonic())).flatten();
         let size = size.ok_or_else(|| Status::aborted("this image is not being pushed: push it again"))?;
         Ok(Response::new(pb::ImageUpload { have: self.intake().add(sha256, size, offset, data).await? }))
     }
@@ -86,10 +139,10 @@ impl Controls {
         Intake { spool: &self.parts.spool, pushes: &self.parts.pushes, tasks: &self.parts.tasks }
     }
 
-    pub(super) fn push_state(&self, sha256: &str) -> Result<Response<pb::View>, Status> {
+    pub(super) fn push_state(&self, owner: Option<&str>, sha256: &str) -> Result<Response<pb::View>, Status> {
         self.must_lead()?;
         let none = || Status::aborted("this image is not being pushed: push it again");
-        if !is_digest(sha256) {
+        if !self.parts.pushes.belongs_to(sha256, owner) {
             return Err(none());
         }
         let received = self.parts.spool.have(sha256);
@@ -112,8 +165,14 @@ impl Controls {
 }
 
 /// An order that is within all limits.
-fn judged(state: &State, request: pb::BeginImageRequest) -> Result<Order, Status> {
+fn judged(state: &State, owner: Option<String>, request: pb::BeginImageRequest) -> Result<Order, Status> {
     let wrong = |why: String| Err(Status::invalid_argument(why));
+    if owner.is_some() && (!request.layered || request.build.is_some()) {
+        return Err(Status::permission_denied(
+            "only admins can build on hosts or push an archive that hosts cannot verify: push one image, with \
+             uncompressed or gzip layers",
+        ));
+    }
     if !is_digest(&request.sha256) {
         return wrong("sha256: 64 lower-case hexadecimal digits".to_owned());
     }
@@ -137,12 +196,19 @@ fn judged(state: &State, request: pb::BeginImageRequest) -> Result<Order, Status
     let hosts = hosts(state, &request.hosts)?;
     for host in hosts.iter().filter_map(|(id, _)| state.hosts.get(id)) {
         refuse_unfit(host, &request)?;
+        if owner.is_some() && !host.facts.supports(LAYERS_FEATURE) {
+            return Err(Status::failed_precondition(format!(
+                "the agent on {} accepts images only from admins: run `muster upgrade`",
+                host.name
+            )));
+        }
     }
     let purpose = match request.build {
         Some(pb::ImageBuild { arguments, no_cache }) => {
             check_build_arguments(&arguments).map_err(Status::invalid_argument)?;
             Purpose::Build(ImageBuild { arguments, no_cache })
         }
+        None if request.layered => Purpose::Layers { owner },
         None => Purpose::Push,
     };
     Ok(Order {
