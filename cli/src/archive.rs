@@ -1,6 +1,8 @@
 //! An image archive as `docker save` writes it: where it is, what is in it, its digest.
 
-mod image_config;
+mod blobs;
+pub mod image;
+mod registry;
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _, Write as _};
@@ -9,17 +11,14 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result};
+use muster_model::image::layers::{content_id, parse_config};
 use muster_model::image::pin::ImageConfig;
 use muster_model::image::{IMAGE_MAX, IMAGE_NAMES_MAX, IMAGE_PART};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
+use self::blobs::{Files, GZIP};
 use crate::exit::{Exit, Failure};
-
-/// Largest table of contents in an archive, in bytes.
-const CONTENTS_MAX: u64 = 1 << 20;
-/// Begins what `gzip` writes.
-const GZIP: [u8; 2] = [0x1f, 0x8b];
 
 /// An archive that was looked into.
 #[derive(Debug)]
@@ -35,19 +34,12 @@ pub struct Archive {
     pub ids: Vec<String>,
     /// Architectures of what is in it, in Docker's spelling.
     pub architectures: Vec<String>,
-}
-
-/// One image of `manifest.json`.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Listed {
-    config: String,
-    #[serde(default)]
-    repo_tags: Option<Vec<String>>,
+    /// It has the format of [`muster_model::image::layers`].
+    pub layered: bool,
 }
 
 /// `index.json` of newer archives.
-#[derive(Default, Deserialize)]
+#[derive(Deserialize)]
 struct Index {
     #[serde(default)]
     manifests: Vec<Manifest>,
@@ -58,26 +50,50 @@ struct Manifest {
     digest: String,
 }
 
-impl Archive {
-    /// A file, standard input for `-`, or else an image of the Docker Engine of this machine.
-    ///
-    /// # Errors
-    /// There is no such thing, or it is no image archive.
-    pub fn open(what: &str) -> Result<Self> {
-        if what == "-" {
-            return Self::of_stream(&mut io::stdin().lock());
-        }
-        let path = Path::new(what);
-        if path.is_file() {
-            let file = File::open(path).with_context(|| what.to_owned())?;
-            return Self::of_file(file).with_context(|| what.to_owned());
-        }
-        if what.starts_with('-') {
-            return Err(Failure::new(Exit::Usage, format!("`{what}` is neither a file nor an image")).into());
-        }
-        Self::saved(what)
+/// Opens a file, or copies standard input for `-`, or else saves an image of this machine's Docker Engine.
+///
+/// # Errors
+/// There is no such file or image.
+pub fn open(what: &str) -> Result<File> {
+    if what == "-" {
+        return copied(&mut io::stdin().lock());
     }
+    if Path::new(what).is_file() {
+        return File::open(what).with_context(|| what.to_owned());
+    }
+    if what.starts_with('-') {
+        return Err(Failure::new(Exit::Usage, format!("`{what}` is neither a file nor an image")).into());
+    }
+    save(what)
+}
 
+fn save(name: &str) -> Result<File> {
+    let mut docker = Command::new("docker");
+    docker.args(["save", name]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let hint =
+        "pass a file written by `docker save`, or an image that `docker image ls` lists on this machine";
+    let no_docker = |error: io::Error| {
+        Failure::new(
+            Exit::Error,
+            format!("there is no file {name}, and `docker save` cannot be run: {error}"),
+        )
+        .hint(hint)
+    };
+    let mut child = docker.spawn().map_err(no_docker)?;
+    let mut output = child.stdout.take().context("cannot read the output of `docker save`")?;
+    let read = copied(&mut output);
+    // Not read to its end: it must not wait for us.
+    drop(output);
+    let ended = child.wait_with_output()?;
+    if !ended.status.success() && read.is_ok() {
+        let said = String::from_utf8_lossy(&ended.stderr).trim().to_owned();
+        let message = format!("there is no file {name}, and `docker save {name}` failed: {said}");
+        return Err(Failure::new(Exit::Error, message).hint(hint).into());
+    }
+    read
+}
+
+impl Archive {
     /// A build context whose result is to be tagged `image`.
     ///
     /// # Errors
@@ -92,6 +108,7 @@ impl Archive {
             names: vec![image.to_owned()],
             ids: Vec::new(),
             architectures: Vec::new(),
+            layered: false,
         })
     }
 
@@ -100,36 +117,14 @@ impl Archive {
     /// # Errors
     /// `docker save` fails.
     pub fn saved(name: &str) -> Result<Self> {
-        let mut docker = Command::new("docker");
-        docker.args(["save", name]).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let hint =
-            "pass a file written by `docker save`, or an image that `docker image ls` lists on this machine";
-        let no_docker = |error: io::Error| {
-            Failure::new(
-                Exit::Error,
-                format!("there is no file {name}, and `docker save` cannot be run: {error}"),
-            )
-            .hint(hint)
-        };
-        let mut child = docker.spawn().map_err(no_docker)?;
-        let mut output = child.stdout.take().context("cannot read the output of `docker save`")?;
-        let read = copied(&mut output);
-        // Not read to its end: it must not wait for us.
-        drop(output);
-        let ended = child.wait_with_output()?;
-        if !ended.status.success() && read.is_ok() {
-            let said = String::from_utf8_lossy(&ended.stderr).trim().to_owned();
-            let message = format!("there is no file {name}, and `docker save {name}` failed: {said}");
-            return Err(Failure::new(Exit::Error, message).hint(hint).into());
-        }
-        Self::of_file(read?).with_context(|| format!("docker save {name}"))
+        Self::of_file(save(name)?).with_context(|| format!("docker save {name}"))
     }
 
-    fn of_stream(input: &mut impl Read) -> Result<Self> {
-        Self::of_file(copied(input)?).context("standard input")
-    }
-
-    fn of_file(mut file: File) -> Result<Self> {
+    /// Reads and hashes an archive.
+    ///
+    /// # Errors
+    /// It is not an image archive, or exceeds a limit.
+    pub fn of_file(mut file: File) -> Result<Self> {
         let size = file.metadata()?.len();
         if size > IMAGE_MAX {
             return Err(too_large());
@@ -142,15 +137,14 @@ impl Archive {
         if file.read_exact_at(&mut first, 0).is_ok() && first == GZIP {
             return Err(no_archive("it is compressed"));
         }
-        let (names, mut ids, configs) = contents(&mut file)?;
-        let configs = image_config::read(&mut file, &configs).map_err(no_archive)?;
+        let (names, mut ids, configs) = contents(&file)?;
         ids.extend(configs.iter().map(ImageConfig::fingerprint));
         ids.truncate(2 * IMAGE_NAMES_MAX);
         let architectures =
             configs.into_iter().map(|config| config.architecture).filter(|name| !name.is_empty()).collect();
         file.rewind()?;
         let sha256 = digest(&mut file)?;
-        Ok(Self { file, sha256, size, names, ids, architectures })
+        Ok(Self { file, sha256, size, names, ids, architectures, layered: false })
     }
 
     /// The part at `offset`.
@@ -206,27 +200,18 @@ fn no_archive(why: impl std::fmt::Display) -> anyhow::Error {
         .into()
 }
 
-/// Names, ids and paths of the configurations of what is in an archive.
-fn contents(file: &mut File) -> Result<(Vec<String>, Vec<String>, Vec<String>)> {
-    let (mut listed, mut index) = (None, Index::default());
-    let mut archive = tar::Archive::new(&mut *file);
-    for entry in archive.entries().map_err(no_archive)? {
-        let mut entry = entry.map_err(no_archive)?;
-        let path = entry.path().map_err(no_archive)?.into_owned();
-        let mut text = Vec::new();
-        if path == Path::new("manifest.json") {
-            entry.by_ref().take(CONTENTS_MAX).read_to_end(&mut text).map_err(no_archive)?;
-            let read: Vec<Listed> = serde_json::from_slice(&text).map_err(no_archive)?;
-            listed = Some(read);
-        } else if path == Path::new("index.json") {
-            entry.by_ref().take(CONTENTS_MAX).read_to_end(&mut text).map_err(no_archive)?;
-            index = serde_json::from_slice(&text).map_err(no_archive)?;
-        }
+/// Names, ids and configurations of the images in an archive. A malformed configuration is left for Docker to reject.
+fn contents(file: &File) -> Result<(Vec<String>, Vec<String>, Vec<ImageConfig>)> {
+    let files = Files::of(file).map_err(no_archive)?;
+    let listed = files.images().map_err(no_archive)?;
+    let documents: Vec<_> =
+        listed.iter().filter_map(|image| files.get(&image.config)?.document().ok()).collect();
+    let configs = documents.iter().filter_map(|bytes| parse_config(bytes).ok()).collect();
+    let mut ids: Vec<String> = documents.iter().map(|bytes| content_id(bytes)).collect();
+    if let Some(index) = files.get("index.json") {
+        let index: Index = serde_json::from_slice(&index.document()?).map_err(no_archive)?;
+        ids.extend(index.manifests.into_iter().map(|manifest| manifest.digest));
     }
-    let listed = listed.ok_or_else(|| no_archive("it has no manifest.json"))?;
-    let configs = listed.iter().filter_map(|image| config_id(&image.config));
-    let ids = configs.chain(index.manifests.into_iter().map(|manifest| manifest.digest)).collect();
-    let paths = listed.iter().map(|image| image.config.clone()).collect();
     let names: Vec<String> =
         listed.into_iter().flat_map(|image| image.repo_tags.unwrap_or_default()).collect();
     if names.is_empty() || names.len() > IMAGE_NAMES_MAX {
@@ -238,13 +223,7 @@ fn contents(file: &mut File) -> Result<(Vec<String>, Vec<String>, Vec<String>)> 
         };
         return Err(Failure::new(Exit::Error, message).hint(hint).into());
     }
-    Ok((names, ids, paths))
-}
-
-/// `blobs/sha256/<digest>` or `<digest>.json`.
-fn config_id(path: &str) -> Option<String> {
-    let digest = path.rsplit('/').next()?.trim_end_matches(".json");
-    muster_model::image::is_digest(digest).then(|| format!("sha256:{digest}"))
+    Ok((names, ids, configs))
 }
 
 #[cfg(test)]
@@ -267,13 +246,19 @@ mod tests {
 
     #[test]
     fn names_and_ids_are_read_from_both_forms() {
-        let (one, two) = ("1".repeat(64), "2".repeat(64));
+        let (one, two) = (hex::encode(Sha256::digest("x")), "2".repeat(64));
         let old = format!(r#"[{{"Config":"{one}.json","RepoTags":["app:1","app:2"],"Layers":[]}}]"#);
-        let found = Archive::of_file(archive(&[("a/layer.tar", "x"), ("manifest.json", &old)])).unwrap();
+        let found =
+            Archive::of_file(archive(&[(&format!("{one}.json"), "x"), ("manifest.json", &old)])).unwrap();
         assert_eq!((found.names.len(), found.ids), (2, vec![format!("sha256:{one}")]));
         let new = format!(r#"[{{"Config":"blobs/sha256/{one}","RepoTags":["app:1"],"Layers":[]}}]"#);
         let index = format!(r#"{{"manifests":[{{"digest":"sha256:{two}"}}]}}"#);
-        let found = Archive::of_file(archive(&[("manifest.json", &new), ("index.json", &index)])).unwrap();
+        let found = Archive::of_file(archive(&[
+            (&format!("blobs/sha256/{one}"), "x"),
+            ("manifest.json", &new),
+            ("index.json", &index),
+        ]))
+        .unwrap();
         assert_eq!(found.ids, [format!("sha256:{one}"), format!("sha256:{two}")]);
         assert_eq!(found.part(0).unwrap().len() as u64, found.size);
         assert!(found.part(found.size).unwrap().is_empty());
@@ -292,7 +277,7 @@ mod tests {
         };
         assert_eq!(
             (found.architectures, found.ids),
-            (vec!["arm64".to_owned()], vec![expected.fingerprint()])
+            (vec!["arm64".to_owned()], vec![content_id(config.as_bytes()), expected.fingerprint()])
         );
     }
 

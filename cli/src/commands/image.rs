@@ -6,9 +6,11 @@ use anyhow::{Context as _, Result};
 use muster_model::ids::Name;
 use muster_model::image::{HostImagesView, PushState, PushView};
 use muster_proto::control::ImagesRequest;
+use tokio::task::spawn_blocking;
 
 use crate::app::App;
-use crate::archive::Archive;
+use crate::archive::image::Image;
+use crate::archive::{self, Archive};
 use crate::args::{ImageCommand, PushArgs};
 use crate::client::{Client, PATIENCE, decode};
 use crate::commands::host;
@@ -35,14 +37,33 @@ async fn push(app: &App, args: PushArgs) -> Result<Exit> {
         build: None,
         brief: false,
     };
-    let what = args.image.clone();
-    let opened = tokio::task::spawn_blocking(move || Archive::open(&what)).await;
-    let archive = opened.context("reading the archive")??;
-    let view = transfer::send(&client, &app.console, &archive, &target).await?;
+    let view = Box::pin(send(app, &client, &args.image, &target)).await?;
     let shown = shown(app, &view);
     // A host without the image is one, whoever has read it.
     let failed = view.hosts.iter().any(|host| host.state == PushState::Failed);
     if failed { Ok(Exit::Error) } else { shown.map(|()| Exit::Ok) }
+}
+
+/// Sends the missing layers of one image. An archive of several images is sent as it is.
+async fn send(app: &App, client: &Client, what: &str, target: &Target) -> Result<PushView> {
+    // A name without a tag stands for all of its tags, as in `docker save`.
+    if !Path::new(what).is_file()
+        && let Ok(image) = Image::in_docker(what).await
+        && image.tags.iter().any(|tag| tag == what)
+    {
+        return Ok(transfer::send_layers(client, &app.console, image, &[what.to_owned()], target)
+            .await?
+            .view);
+    }
+    let source = what.to_owned();
+    let file = spawn_blocking(move || archive::open(&source)).await??;
+    if let Some(image) = Image::in_file(&file).filter(|image| !image.tags.is_empty()) {
+        let names = image.tags.clone();
+        return Ok(transfer::send_layers(client, &app.console, image, &names, target).await?.view);
+    }
+    let archive = spawn_blocking(move || Archive::of_file(file)).await?;
+    let archive = archive.context(if what == "-" { "standard input" } else { what }.to_owned())?;
+    transfer::send(client, &app.console, &archive, target).await
 }
 
 /// The names of hosts of the platform.

@@ -1,24 +1,32 @@
 //! Sends an archive to hosts through the leader, and follows their progress.
 
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result};
 use muster_model::ids::Name;
-use muster_model::image::{PushHostView, PushState, PushView};
+use muster_model::image::{IMAGE_PART, PushHostView, PushState, PushView};
 use muster_model::spec::Span;
 use muster_model::time::Timestamp;
-use muster_proto::control::{BeginImageRequest, ImageBuild, ImagePushRequest, SendImageRequest};
+use muster_proto::control::{
+    BeginImageRequest, ImageBuild, ImageLayersRequest, ImagePushRequest, SendImageRequest,
+};
 use tonic::{Code, Status};
 
 use crate::archive::Archive;
+use crate::archive::image::Image;
 use crate::client::{Client, PATIENCE, WATCHING, decode};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::output::Tone;
 use crate::progress::Progress;
 
-/// Between two looks at how far the hosts are.
+/// Longest pause between two checks of the hosts' progress.
 const LOOK: Duration = Duration::from_millis(500);
+/// Most parts that are in flight at once.
+const WINDOW: usize = 8;
+/// An archive up to this size is sent without waiting for the hosts' responses.
+const SMALL: u64 = (WINDOW * IMAGE_PART) as u64;
 /// Hosts have so long to say whether they have it already, before it is sent.
 const ANSWERS: Duration = Duration::from_secs(5);
 /// How long the coordinator's own deadline may be waited for beyond ours.
@@ -48,7 +56,98 @@ pub async fn send(
     archive: &Archive,
     target: &Target,
 ) -> Result<PushView> {
-    Run { client, archive, target, progress: Progress::new(console) }.carry_out().await
+    Run::new(client, console, archive, target).carry_out().await
+}
+
+/// The result of sending one image.
+#[derive(Debug)]
+pub struct Delivered {
+    /// The outcome on each host; some may have failed.
+    pub view: PushView,
+    /// See [`muster_model::image::pin::ImageConfig::fingerprint`].
+    pub fingerprint: String,
+    /// Bytes of archives that this machine sent, including repeated parts.
+    pub sent_bytes: u64,
+}
+
+/// Sends the layers that the hosts lack of `local_image`, an id or name in the local Docker. Hosts give it only `name`.
+/// An image without a local tag is read with `docker save`, which is slower.
+///
+/// # Errors
+/// The image cannot be read, the leader refused it, or no coordinator responds.
+pub async fn deliver(
+    client: &Client,
+    console: &Console,
+    local_image: &str,
+    name: &str,
+    target: &Target,
+) -> Result<Delivered> {
+    let image = Image::in_docker(local_image).await?;
+    // `docker load` on an older agent requires a tag.
+    let is_tagged = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+    let name = if is_tagged { name.to_owned() } else { format!("{name}:latest") };
+    Box::pin(send_layers(client, console, image, &[name], target)).await
+}
+
+/// Like [`deliver`], for an image from any source.
+///
+/// # Errors
+/// As for [`deliver`].
+pub async fn send_layers(
+    client: &Client,
+    console: &Console,
+    mut image: Image,
+    names: &[String],
+    target: &Target,
+) -> Result<Delivered> {
+    let omitted = layers_present(client, &image, &target.hosts).await?.into_values().min().unwrap_or(0);
+    let archive = image.archive(names, omitted).await?;
+    let mut run = Run::new(client, console, &archive, target);
+    let view = run.carry_out().await?;
+    let mut delivered = Delivered { view, fingerprint: image.config.fingerprint(), sent_bytes: run.sent };
+    drop(run);
+    let failed = delivered.view.hosts.iter().filter(|host| host.state == PushState::Failed);
+    let mut hosts: Vec<Name> = failed.map(|host| host.host.clone()).collect();
+    if omitted == 0 || hosts.is_empty() {
+        return Ok(delivered);
+    }
+    // A host may have removed layers since it responded, or may have connected only later.
+    let mut present = layers_present(client, &image, &hosts).await?;
+    present.retain(|_, count| *count < omitted);
+    hosts.retain(|host| present.contains_key(host.as_str()));
+    let Some(omitted) = present.into_values().min() else { return Ok(delivered) };
+    let (archive, target) = (image.archive(names, omitted).await?, Target { hosts, build: None, ..*target });
+    let mut run = Run::new(client, console, &archive, &target);
+    let mut view = run.carry_out().await?;
+    view.hosts.extend(std::mem::take(&mut delivered.view.hosts));
+    view.hosts.sort_by(|a, b| a.host.cmp(&b.host));
+    view.hosts.dedup_by(|a, b| a.host == b.host);
+    Ok(Delivered { view, sent_bytes: delivered.sent_bytes + run.sent, ..delivered })
+}
+
+/// For each host that responds, how many of the image's lowest layers it has.
+async fn layers_present(client: &Client, image: &Image, hosts: &[Name]) -> Result<HashMap<String, usize>> {
+    let request = ImageLayersRequest {
+        fingerprint: image.config.fingerprint(),
+        layers: image.config.layers.clone(),
+        hosts: hosts.iter().map(ToString::to_string).collect(),
+    };
+    match client.call(WATCHING, async |mut c| c.image_layers(request.clone()).await).await {
+        Ok(reply) => {
+            let bounded = |(host, count)| (host, request.layers.len().min(count as usize));
+            Ok(reply.present.into_iter().map(bounded).collect())
+        }
+        // An older coordinator does not know the call. If the caller may not push, the next call reports that.
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
+            Ok(request.hosts.into_iter().map(|host| (host, 0)).collect())
+        }
+        Err(status) => Err(cut_off(status)),
+    }
+}
+
+/// Pauses for a small fraction of the time waited so far, so that a short wait ends promptly.
+async fn pause(since: Instant) {
+    tokio::time::sleep((since.elapsed() / 20).clamp(Duration::from_millis(20), LOOK)).await;
 }
 
 /// One push.
@@ -57,9 +156,14 @@ struct Run<'a> {
     archive: &'a Archive,
     target: &'a Target,
     progress: Progress,
+    sent: u64,
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    fn new(client: &'a Client, console: &Console, archive: &'a Archive, target: &'a Target) -> Self {
+        Self { client, archive, target, progress: Progress::new(console), sent: 0 }
+    }
+
     /// Again from where it stopped if the coordinator went away or another one leads.
     async fn carry_out(&mut self) -> Result<PushView> {
         let give_up = Instant::now() + Duration::from_millis(self.target.timeout.0.0) + BEYOND;
@@ -77,15 +181,19 @@ impl Run<'_> {
 
     async fn attempt(&mut self, give_up: Instant) -> Result<PushView, Status> {
         let have = self.begin().await?;
-        let answers = Instant::now() + ANSWERS;
+        let begun = Instant::now();
         let mut view = self.look().await?;
-        while view.hosts.iter().any(|host| host.state == PushState::Asked) && Instant::now() < answers {
-            tokio::time::sleep(LOOK).await;
+        while self.archive.size > SMALL
+            && view.hosts.iter().any(|host| host.state == PushState::Asked)
+            && begun.elapsed() < ANSWERS
+        {
+            pause(begun).await;
             view = self.look().await?;
         }
         if !is_over(&view) {
             self.send(have).await?;
         }
+        let uploaded = Instant::now();
         loop {
             let view = self.look().await?;
             if is_over(&view) {
@@ -94,7 +202,7 @@ impl Run<'_> {
             if Instant::now() >= give_up {
                 return Ok(late(view));
             }
-            tokio::time::sleep(LOOK).await;
+            pause(uploaded).await;
         }
     }
 
@@ -109,6 +217,7 @@ impl Run<'_> {
             deadline_s: u32::try_from(seconds).unwrap_or(u32::MAX),
             architectures: self.archive.architectures.clone(),
             build: self.target.build.clone(),
+            layered: self.archive.layered,
         };
         let begun = self.client.call(WATCHING, async |mut c| c.begin_image(request.clone()).await).await?;
         Ok(begun.have)
@@ -121,13 +230,16 @@ impl Run<'_> {
             self.say("coordinator", Tone::Plain, &text);
         }
         let mut told = Instant::now();
+        let mut window = 1;
         while have < self.archive.size {
-            let data = self.archive.part(have).map_err(|error| Status::internal(format!("{error:#}")))?;
-            let sha256 = self.archive.sha256.clone();
-            let request = SendImageRequest { sha256, offset: have, data: data.into() };
-            let taken = self.client.call(PATIENCE, async |mut c| c.send_image(request.clone()).await).await;
-            match taken {
-                Ok(taken) => have = taken.have,
+            let (started, expected) = (Instant::now(), have + (window * IMAGE_PART) as u64);
+            match self.send_parts(have, window).await {
+                Ok(taken) => {
+                    // Parts that share a slow link would time out, and an older leader drops those that arrive early.
+                    let keeps_up = taken >= expected && started.elapsed() < Duration::from_secs(1);
+                    window = if keeps_up { WINDOW.min(window * 2) } else { window.div_ceil(2) };
+                    have = taken;
+                }
                 Err(status) if status.code() == Code::Aborted => {
                     // Perhaps every host was given up meanwhile: then each is told with the reason.
                     let over = is_over(&self.look().await?);
@@ -141,6 +253,24 @@ impl Run<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Sends up to `count` parts concurrently, and returns how many bytes the leader then has.
+    async fn send_parts(&mut self, from: u64, count: usize) -> Result<u64, Status> {
+        let (client, mut calls) = (self.client, Vec::new());
+        for offset in (from..self.archive.size).step_by(IMAGE_PART).take(count) {
+            let data = self.archive.part(offset).map_err(|error| Status::internal(format!("{error:#}")))?;
+            self.sent += data.len() as u64;
+            let request = SendImageRequest { sha256: self.archive.sha256.clone(), offset, data: data.into() };
+            // One call is enough to find another coordinator.
+            let patience = if offset == from { PATIENCE } else { Duration::ZERO };
+            calls.push(async move {
+                client.call(patience, async |mut c| c.send_image(request.clone()).await).await
+            });
+        }
+        let mut replies = futures::future::join_all(calls).await.into_iter();
+        let first = replies.next().transpose()?.map_or(from, |reply| reply.have);
+        Ok(replies.flatten().map(|reply| reply.have).fold(first, u64::max))
     }
 
     async fn look(&mut self) -> Result<PushView, Status> {

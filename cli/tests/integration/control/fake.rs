@@ -534,6 +534,13 @@ impl Control for Fake {
         Ok(Response::new(Changed { index: 9 }))
     }
 
+    async fn image_layers(
+        &self,
+        _: Request<muster_proto::control::ImageLayersRequest>,
+    ) -> Result<Response<muster_proto::control::ImageLayersReply>, Status> {
+        Err(Status::unimplemented("no test pushes one"))
+    }
+
     async fn begin_image(&self, _: Request<BeginImageRequest>) -> Answer<ImageUpload> {
         Err(Status::unimplemented("no test pushes one"))
     }
