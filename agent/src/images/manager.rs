@@ -15,7 +15,7 @@ use muster_runtime::tasks::TaskGroup;
 
 use super::fetch::{FetchError, Line};
 use super::free_space::room;
-use super::receive;
+use super::{layers, receive};
 use crate::container::image_contents::Contents;
 use crate::container::image_index::{Idle, ImageIndex};
 use crate::container::runtime::EngineError;
@@ -63,7 +63,8 @@ pub async fn run(keeper: ImageManager, group: TaskGroup) -> Result<(), Infallibl
             keeper.see(&mut book);
             while let Some(offer) = keeper.shared.images.next() {
                 keeper.answer(&offer, &mut book).await;
-                due = Instant::now();
+                // A small archive follows its first offer at once, and should not wait for a check of all images.
+                due = due.min(Instant::now() + Duration::from_secs(u64::from(!offer.ready)));
             }
             if Instant::now() >= due {
                 due = Instant::now() + period;
@@ -160,7 +161,11 @@ impl ImageManager {
         line.say(&offer.sha256, PushState::Loading, "").await.ok();
         let taken = match &offer.build {
             Some(build) => receive::build(&self.contents, &archive, (offer, build), line).await,
-            None => self.load(offer, &archive, &store.directory).await,
+            None if offer.layered => layers::load(&self.contents, &store, offer, &archive).await,
+            None => {
+                let loaded = self.load(offer, &archive, &store.directory).await;
+                loaded.map(|()| layers::keep_manifests(&self.contents, &store, &archive))
+            }
         };
         spool.remove(&offer.sha256);
         taken?;
@@ -172,6 +177,9 @@ impl ImageManager {
     async fn has(&self, offer: &ImageOffer) -> Result<bool, FetchError> {
         if !offer.fingerprint.is_empty() {
             return receive::tag_copy(&self.contents, offer).await.map_err(failed);
+        }
+        if offer.layered {
+            return Ok(layers::is_present(&self.contents, offer).await);
         }
         // The containerd store makes up its own id for an archive without an index; the fingerprint is the same everywhere.
         let all = self.contents.all().await.map_err(failed)?.into_iter();

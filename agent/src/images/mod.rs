@@ -3,9 +3,11 @@
 
 mod fetch;
 mod free_space;
+mod layers;
 mod manager;
 pub mod queries;
 mod receive;
+mod repack;
 pub mod supply;
 
 pub use manager::{ImageManager, run};

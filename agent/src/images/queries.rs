@@ -63,6 +63,9 @@ impl Queries {
             ImageQuery::Inventory { names } => {
                 json(&contents.inventory(&self.shared.acting_platform(), &names).await.map_err(text)?)
             }
+            ImageQuery::Layers { fingerprint, layers } => {
+                json(&super::layers::count(contents, &fingerprint, &layers).await.map_err(text)?)
+            }
             ImageQuery::Resolve { repository, tag, login } => {
                 json(&contents.docker.resolve_tag(&repository, &tag, login.as_ref()).await)
             }

@@ -62,6 +62,7 @@ pub const ROWS: &[(&str, Rule)] = &[
     ("/muster.control.v1.Control/SettleHost", ADMINS),
     ("/muster.control.v1.Control/AdoptService", ADMINS),
     ("/muster.control.v1.Control/ReleaseBrake", ADMINS),
+    ("/muster.control.v1.Control/ImageLayers", ADMINS),
     ("/muster.control.v1.Control/BeginImage", ADMINS),
     ("/muster.control.v1.Control/SendImage", ADMINS),
     ("/muster.control.v1.Control/ImagePush", ADMINS),

@@ -581,23 +581,30 @@ impl Control for Controls {
         self.lift_brake(actor, request.into_inner()).await
     }
 
+    async fn image_layers(
+        &self,
+        request: Request<pb::ImageLayersRequest>,
+    ) -> Result<Response<pb::ImageLayersReply>, Status> {
+        self.layers_on_hosts(request.into_inner()).await
+    }
+
     async fn begin_image(
         &self,
         request: Request<pb::BeginImageRequest>,
     ) -> Result<Response<pb::ImageUpload>, Status> {
         let actor = actor(&request)?;
-        self.begin_push(actor, request.into_inner()).await
+        self.begin_push(actor, images::owner(&request)?, request.into_inner()).await
     }
 
     async fn send_image(
         &self,
         request: Request<pb::SendImageRequest>,
     ) -> Result<Response<pb::ImageUpload>, Status> {
-        self.take_part(request.into_inner()).await
+        self.take_part(images::owner(&request)?, request.into_inner()).await
     }
 
     async fn image_push(&self, request: Request<pb::ImagePushRequest>) -> Result<Response<pb::View>, Status> {
-        self.push_state(&request.into_inner().sha256)
+        self.push_state(images::owner(&request)?.as_deref(), &request.into_inner().sha256)
     }
 
     async fn images(&self, _: Request<pb::ImagesRequest>) -> Result<Response<pb::View>, Status> {
