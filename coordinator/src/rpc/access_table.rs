@@ -7,7 +7,7 @@ const COORDINATORS: Rule = Rule::roles(&[Role::Coordinator]).even_expired_if_pin
 const AGENTS: Rule = Rule::roles(&[Role::Agent]);
 const READERS: Rule = Rule::roles(&[Role::Viewer, Role::Operator, Role::Admin]);
 const OPERATORS: Rule = Rule::roles(&[Role::Operator, Role::Admin]);
-/// A method with one of these two rules must check the caller's `Permit`.
+/// A method with one of these two rules must check the caller's `Permit`, or continue a push that has.
 const READERS_AND_DEPLOYERS: Rule = Rule::roles(&[Role::Viewer, Role::Deployer, Role::Operator, Role::Admin]);
 const DEPLOYERS: Rule = Rule::roles(&[Role::Deployer, Role::Operator, Role::Admin]);
 const ADMINS: Rule = Rule::roles(&[Role::Admin]);
@@ -65,7 +65,7 @@ pub const ROWS: &[(&str, Rule)] = &[
     ("/muster.control.v1.Control/SettleHost", ADMINS),
     ("/muster.control.v1.Control/AdoptService", ADMINS),
     ("/muster.control.v1.Control/ReleaseBrake", ADMINS),
-    ("/muster.control.v1.Control/BeginImage", DEPLOYERS),
+    ("/muster.control.v1.Control/ImageLayers", DEPLOYERS), ("/muster.control.v1.Control/BeginImage", DEPLOYERS),
     ("/muster.control.v1.Control/SendImage", DEPLOYERS),
     ("/muster.control.v1.Control/ImagePush", DEPLOYERS),
     ("/muster.control.v1.Control/Images", READERS),

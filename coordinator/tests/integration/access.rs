@@ -62,7 +62,7 @@ fn expected(method: &str) -> Vec<Role> {
         (_, "Status" | "Operation" | "Operations" | "History") => vec![Viewer, Deployer, Operator, Admin],
         (
             _,
-            "Logs" | "StartOperation" | "Deploy" | "PlanRollback" | "Rollback" | "BeginImage" | "SendImage"
+            "Logs" | "StartOperation" | "Deploy" | "PlanRollback" | "Rollback" | "BeginImage" | "ImageLayers" | "SendImage"
             | "ImagePush",
         ) => vec![Deployer, Operator, Admin],
         (

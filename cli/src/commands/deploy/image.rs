@@ -54,7 +54,9 @@ pub async fn build(
         "build".to_owned(),
         format!("--platform=linux/{architecture}"),
         format!("--tag={}", muster_model::spec::deployed_image(app, "latest")),
-        format!("--iidfile={}", id_path.display()),
+        // Hosts take this label for a name, so it must not be inherited.
+format!("--label={LABEL_IMAGE}="),
+format!("--iidfile={}", id_path.display()),
     ];
     arguments.extend(
         spec.dockerfile

@@ -18,8 +18,8 @@ const HOST_LEN_MAX: usize = 259;
 const TARGET_LEN_MAX: usize = 120;
 /// The fact with the time of the failure that the detail describes, by its host's clock.
 const FAILED_AT: &str = "probe-failed-at";
-/// The fact that this failure is a refused connection. The response that follows it is stored at once.
-const NOT_LISTENING: &str = "not-listening";
+/// The fact that this failure had no response. The response that follows it is stored at once.
+const UNANSWERED: &str = "probe-unanswered";
 /// A different failure replaces the stored one only after this time, so that varying answers do not fill the Raft log.
 const HOLD_MS: u64 = 15_000;
 
@@ -102,7 +102,7 @@ pub fn observe(seen: &mut Observed, probe: &AppProbe, status: &MemberStatus) {
         Some(result) => {
             seen.detail = format!("health check fails: {}", describe(probe, &result.answer));
             seen.facts.insert(FAILED_AT.to_owned(), result.at.0.to_string());
-            seen.facts.extend(is_refused(&result.answer).then(|| (NOT_LISTENING.to_owned(), String::new())));
+            seen.facts.extend(result.answer.code.is_none().then(|| (UNANSWERED.to_owned(), String::new())));
         }
     }
 }
@@ -110,15 +110,16 @@ pub fn observe(seen: &mut Observed, probe: &AppProbe, status: &MemberStatus) {
 /// Keeps the stored failure if the new one is the same, or follows it within [`HOLD_MS`].
 pub fn carry_over(last: &Observed, mut seen: Observed) -> Observed {
     let failed_at = |seen: &Observed| seen.facts.get(FAILED_AT)?.parse::<u64>().ok();
-    if let Some((before, now)) = failed_at(last).zip(failed_at(&seen))
+    let is_first_response = last.facts.contains_key(UNANSWERED) && !seen.facts.contains_key(UNANSWERED);
+if let Some((before, now)) = failed_at(last).zip(failed_at(&seen))
         && last.started_at == seen.started_at
         && (last.detail == seen.detail
-            || before.abs_diff(now) < HOLD_MS && !last.facts.contains_key(NOT_LISTENING))
+            || before.abs_diff(now) < HOLD_MS && !is_first_response)
     {
         seen.detail.clone_from(&last.detail);
-        seen.facts.retain(|name, _| name != NOT_LISTENING);
+        seen.facts.retain(|name, _| name != UNANSWERED);
         seen.facts.extend(
-            last.facts.clone().into_iter().filter(|(name, _)| name == FAILED_AT || name == NOT_LISTENING),
+            last.facts.clone().into_iter().filter(|(name, _)| name == FAILED_AT || name == UNANSWERED),
         );
     }
     seen

@@ -1,6 +1,8 @@
 //! Applications and their images.
 
+pub mod deploy;
 pub mod changes;
+pub mod image_layers;
 pub mod images;
 pub mod jobs;
 pub mod platform;

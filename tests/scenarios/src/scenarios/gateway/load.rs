@@ -27,7 +27,7 @@ const RECOVERY: Duration = Duration::from_secs(3);
 /// Load continues until the coordinators have noticed the loss and changed the routes.
 const AFTER_LOSS: Duration = Duration::from_secs(12);
 
-struct Request {
+pub struct Request {
     began: Instant,
     page: Result<String>,
 }
@@ -54,13 +54,13 @@ pub fn run(platform: &Platform) -> Result<Value> {
 }
 
 fn update(platform: &Platform, client: &Client, hosts: &[Host]) -> Result<Value> {
-    let (_, requests) = under_load(client, &hosts.iter().map(Host::address).collect::<Vec<_>>(), || {
+    let (_, requests) = under_load(client, NAME, &hosts.iter().map(Host::address).collect::<Vec<_>>(), || {
         sleep(Duration::from_secs(1));
         platform.apply(&spec(platform, "two")?)?;
         sleep(Duration::from_secs(2));
         Ok(())
     })?;
-    all_succeeded(requests.iter())?;
+    all_succeeded(requests.iter(), 100)?;
     let page = |request: Option<&Request>| request.and_then(|request| request.page.as_ref().ok().cloned());
     let (first, last) = (page(requests.first()), page(requests.last()));
     ensure!(
@@ -76,7 +76,7 @@ pub fn without_failure(
     gateways: &[Ipv4Addr],
     act: impl FnOnce() -> Result<()>,
 ) -> Result<usize> {
-    all_succeeded(under_load(client, gateways, act)?.1.iter())
+    all_succeeded(under_load(client, NAME, gateways, act)?.1.iter(), 100)
 }
 
 fn lose_host(platform: &Platform, client: &Client, hosts: &[Host]) -> Result<Value> {
@@ -85,7 +85,7 @@ fn lose_host(platform: &Platform, client: &Client, hosts: &[Host]) -> Result<Val
     let victim = platform.testbed.host(member.host.as_str())?;
     let others: Vec<Ipv4Addr> =
         hosts.iter().map(Host::address).filter(|address| *address != victim.address()).collect();
-    let outcome = under_load(client, &others, || {
+    let outcome = under_load(client, NAME, &others, || {
         sleep(Duration::from_secs(2));
         let lost = Instant::now();
         victim.kill()?;
@@ -94,7 +94,7 @@ fn lose_host(platform: &Platform, client: &Client, hosts: &[Host]) -> Result<Val
     });
     victim.start()?;
     let (lost, requests) = outcome?;
-    let later = all_succeeded(requests.iter().filter(|request| request.began >= lost + RECOVERY))?;
+    let later = all_succeeded(requests.iter().filter(|request| request.began >= lost + RECOVERY), 100)?;
     let failed: Vec<&Request> = requests.iter().filter(|request| request.page.is_err()).collect();
     let last = failed.last().map(|request| request.began.saturating_duration_since(lost).as_millis());
     Ok(
@@ -102,18 +102,18 @@ fn lose_host(platform: &Platform, client: &Client, hosts: &[Host]) -> Result<Val
     )
 }
 
-fn all_succeeded<'a>(requests: impl Iterator<Item = &'a Request> + Clone) -> Result<usize> {
+pub fn all_succeeded<'a>(requests: impl Iterator<Item = &'a Request> + Clone, least: usize) -> Result<usize> {
     let errors: Vec<String> =
         requests.clone().filter_map(|one| Some(format!("{:#}", one.page.as_ref().err()?))).collect();
     let count = requests.count();
     ensure!(errors.is_empty(), "{} of {count} requests failed, the first with: {}", errors.len(), errors[0]);
-    ensure!(count >= 100, "only {count} requests were sent");
+    ensure!(count >= least, "only {count} requests were sent");
     Ok(count)
 }
 
 /// Sends requests to the gateways in turn while `act` runs. The client never retries.
-fn under_load<T>(
-    client: &Client,
+pub fn under_load<T>(
+    client: &Client, name: &'static str,
     gateways: &[Ipv4Addr],
     act: impl FnOnce() -> Result<T>,
 ) -> Result<(T, Vec<Request>)> {
@@ -126,7 +126,7 @@ fn under_load<T>(
             let start = |gateway: &Ipv4Addr| {
                 sleep(INTERVAL);
                 let (began, gateway) = (Instant::now(), *gateway);
-                threads.spawn(move || Request { began, page: get(tls, gateway) })
+                threads.spawn(move || Request { began, page: get(tls, name, gateway) })
             };
             let running: Vec<_> = turns.map(start).collect();
             running.into_iter().map(|thread| thread.join().expect("a request does not panic")).collect()
@@ -139,9 +139,9 @@ fn under_load<T>(
 }
 
 /// One request on a connection of its own; returns the page.
-fn get(tls: &Arc<ClientConfig>, gateway: Ipv4Addr) -> Result<String> {
-    let mut stream = connect(tls, (gateway, 443).into(), NAME)?;
-    stream.write_all(format!("GET / HTTP/1.0\r\nHost: {NAME}\r\n\r\n").as_bytes())?;
+pub fn get(tls: &Arc<ClientConfig>, name: &'static str, gateway: Ipv4Addr) -> Result<String> {
+    let mut stream = connect(tls, (gateway, 443).into(), name)?;
+    stream.write_all(format!("GET / HTTP/1.0\r\nHost: {name}\r\n\r\n").as_bytes())?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
     let (head, body) = response.split_once("\r\n\r\n").context("an incomplete response")?;
