@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+pub use muster_model::image::LABEL_IMAGE;
 use muster_model::image::pin::PlannedImage;
 use muster_model::plan::{HostPlan, MemberPlan, hash_of};
 
@@ -20,8 +21,6 @@ pub const LABEL_REVISION: &str = "muster.revision";
 pub const LABEL_HASH: &str = "muster.hash";
 /// Restarts that the plan had asked for.
 pub const LABEL_RESTARTS: &str = "muster.restarts";
-/// On images: `name@recipe`; on containers: what they were made of.
-pub const LABEL_IMAGE: &str = "muster.image";
 /// Present = made with the command of the first start.
 pub const LABEL_FIRST: &str = "muster.first";
 /// Present = a one-shot container of this task.

@@ -178,6 +178,9 @@ pub fn check_build_arguments<'a>(
     Ok(())
 }
 
+/// On images: `name@recipe`; on containers: what they were made of.
+pub const LABEL_IMAGE: &str = "muster.image";
+
 #[cfg(test)]
 mod tests {
     use super::*;

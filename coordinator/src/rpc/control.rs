@@ -620,7 +620,8 @@ impl Control for Controls {
         &self,
         request: Request<pb::ImageLayersRequest>,
     ) -> Result<Response<pb::ImageLayersReply>, Status> {
-        self.permit(&request).await?; self.layers_on_hosts(request.into_inner()).await
+        self.permit(&request).await?;
+        self.layers_on_hosts(request.into_inner()).await
     }
 
     async fn begin_image(
@@ -628,8 +629,8 @@ impl Control for Controls {
         request: Request<pb::BeginImageRequest>,
     ) -> Result<Response<pb::ImageUpload>, Status> {
         let permit = self.permit(&request).await?;
-request.get_ref().names.iter().try_for_each(|image| permit.require_image(image))?;
-self.begin_push(actor(&request)?, images::owner(&request)?, request.into_inner()).await
+        request.get_ref().names.iter().try_for_each(|image| permit.require_image(image))?;
+        self.begin_push(actor(&request)?, images::owner(&request)?, request.into_inner()).await
     }
 
     async fn send_image(

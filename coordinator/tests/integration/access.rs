@@ -62,8 +62,8 @@ fn expected(method: &str) -> Vec<Role> {
         (_, "Status" | "Operation" | "Operations" | "History") => vec![Viewer, Deployer, Operator, Admin],
         (
             _,
-            "Logs" | "StartOperation" | "Deploy" | "PlanRollback" | "Rollback" | "BeginImage" | "ImageLayers" | "SendImage"
-            | "ImagePush",
+            "Logs" | "StartOperation" | "Deploy" | "PlanRollback" | "Rollback" | "BeginImage" | "ImageLayers"
+            | "SendImage" | "ImagePush",
         ) => vec![Deployer, Operator, Admin],
         (
             "muster.control.v1.Control",

@@ -59,6 +59,20 @@ impl Cli {
         command
     }
 
+    /// A command that uses a host's Docker, from that host's network.
+    pub fn command_on(&self, host: &muster_testbed::Host, arguments: &[&str]) -> Result<Command> {
+        let mut command = Command::new("nsenter");
+        command
+            .arg(format!("--net=/proc/{}/ns/net", host.pid().context("the host is down")?))
+            .arg(&self.program)
+            .args(self.command(arguments).get_args());
+        command
+            .env("DOCKER_HOST", format!("unix://{}", host.docker_socket().display()))
+            .env_remove("DOCKER_CONTEXT")
+            .stdin(Stdio::null());
+        Ok(command)
+    }
+
     /// Runs to its end, whatever the exit code.
     ///
     /// # Errors

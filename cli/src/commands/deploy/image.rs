@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use anyhow::Result;
 use muster_model::ids::Name;
-use muster_model::image::PushState;
+use muster_model::image::{LABEL_IMAGE, PushState};
 use muster_model::spec::{BuildSpec, Span};
 use tokio::process::Command;
 
@@ -55,8 +55,8 @@ pub async fn build(
         format!("--platform=linux/{architecture}"),
         format!("--tag={}", muster_model::spec::deployed_image(app, "latest")),
         // Hosts take this label for a name, so it must not be inherited.
-format!("--label={LABEL_IMAGE}="),
-format!("--iidfile={}", id_path.display()),
+        format!("--label={LABEL_IMAGE}="),
+        format!("--iidfile={}", id_path.display()),
     ];
     arguments.extend(
         spec.dockerfile

@@ -111,10 +111,9 @@ pub fn observe(seen: &mut Observed, probe: &AppProbe, status: &MemberStatus) {
 pub fn carry_over(last: &Observed, mut seen: Observed) -> Observed {
     let failed_at = |seen: &Observed| seen.facts.get(FAILED_AT)?.parse::<u64>().ok();
     let is_first_response = last.facts.contains_key(UNANSWERED) && !seen.facts.contains_key(UNANSWERED);
-if let Some((before, now)) = failed_at(last).zip(failed_at(&seen))
+    if let Some((before, now)) = failed_at(last).zip(failed_at(&seen))
         && last.started_at == seen.started_at
-        && (last.detail == seen.detail
-            || before.abs_diff(now) < HOLD_MS && !is_first_response)
+        && (last.detail == seen.detail || before.abs_diff(now) < HOLD_MS && !is_first_response)
     {
         seen.detail.clone_from(&last.detail);
         seen.facts.retain(|name, _| name != UNANSWERED);

@@ -3,6 +3,7 @@
 
 mod agents;
 mod control;
+mod deploys;
 mod example;
 mod identity;
 mod layers;
@@ -36,10 +37,11 @@ struct Landed {
 
 /// Examples for each format of each package, the first format first. A later one has only messages with what is new;
 /// in those of earlier formats a new field has its default.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 5] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 6] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("control", vec![control::first(), control::second(), control::third()]),
+        ("deploys", vec![deploys::first()]),
         ("identity", vec![identity::first(), identity::second()]),
         ("layers", vec![layers::first()]),
         ("raft", vec![raft::first(), raft::second()]),

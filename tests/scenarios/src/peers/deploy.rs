@@ -23,8 +23,7 @@ use crate::specs;
 const NAME: &str = "large.example.test";
 /// Both sides run it every 2 s, which is Muster's default.
 const CHECK: &str = "wget -qO /dev/null http://127.0.0.1:8080/";
-const BASE: &str =
-    "FROM muster/busybox:1.35\nCOPY data /base\nCMD trap exit TERM; httpd -f -p 8080 -h /www & wait\n";
+const BASE: &str = "FROM muster/busybox:1.35\nLABEL muster.image=\"\"\nCOPY data /base\nCMD trap exit TERM; httpd -f -p 8080 -h /www & wait\n";
 const CHANGE: &str = "FROM base:1\nCOPY data index.html /www/\n";
 const SENT_MAX: u64 = 2 << 20;
 
@@ -32,16 +31,19 @@ const SENT_MAX: u64 = 2 << 20;
 pub fn beside_registry(platform: &Platform, rounds: usize) -> Result<usize> {
     platform.up()?;
     let swarm = Swarm::up(platform)?;
-    // A fourth host, outside the swarm, has the operator's Docker.
-    let operator = swarm.testbed.up(4)?.remove(3);
+    // On each side, a fourth host has the operator's Docker.
+    let (laptop, operator) = (platform.testbed.up(4)?.remove(3), swarm.testbed.up(4)?.remove(3));
+    let build = |name: &str, dockerfile, size| {
+        [&laptop, &operator].iter().try_for_each(|host| build(host, name, dockerfile, size))
+    };
     let registry = swarm.testbed.registry(5001, None)?;
     let image = |version: usize| format!("{}/large:{version}", registry.address());
     step("both sides get 500 MiB", || {
-        build(&operator, "base:1", BASE, 500)?;
-        build(&operator, &image(0), CHANGE, 1)?;
+        build("base:1", BASE, 500)?;
+        build(&image(0), CHANGE, 1)?;
         create(&swarm, &operator, &image(0))?;
         apply(platform, "")?;
-        deploy(platform, &operator, &image(0))
+        deploy(platform, &laptop, &image(0))
     })?;
     let mut measures = [
         Measure::new("serving, default soak of 2 s, s", 0.8, false),
@@ -53,9 +55,9 @@ pub fn beside_registry(platform: &Platform, rounds: usize) -> Result<usize> {
         for _ in 0..rounds {
             version += 1;
             let name = image(version);
-            build(&operator, &name, CHANGE, 1)?;
+            build(&name, CHANGE, 1)?;
             let first = (version % 2 == 0).then(|| update_swarm(&swarm, &operator, &name));
-            let (ours, sent) = deploy(platform, &operator, &name)?;
+            let (ours, sent) = deploy(platform, &laptop, &name)?;
             measure.pairs.push((ours, first.unwrap_or_else(|| update_swarm(&swarm, &operator, &name))?));
             most = most.max(sent);
         }
@@ -94,11 +96,9 @@ fn apply(platform: &Platform, update: &str) -> Result<()> {
 /// The seconds until a gateway responds with the new version, and the bytes that were sent.
 fn deploy(platform: &Platform, operator: &Host, image: &str) -> Result<(f64, u64)> {
     let (tls, gateway) = (Client::of_platform(platform)?.tls()?, platform.hosts()?[0].address());
-    let mut command = platform.cli.command(&["-o", "json", "deploy", "large", "--image", image]);
-    command
-        .env("DOCKER_HOST", format!("unix://{}", operator.docker_socket().display()))
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
+    let mut command =
+        platform.cli.command_on(operator, &["-o", "json", "deploy", "large", "--image", image])?;
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let (started, mut child) = (Instant::now(), command.spawn()?);
     let serves = || get(&tls, NAME, gateway).is_ok_and(|page| page == image);
     while !serves() && child.try_wait()?.is_none() {

@@ -60,9 +60,14 @@ impl Project<'_> {
     /// Runs a command in the project, and checks its exit code and output.
     fn expect(&self, cli: &Cli, line: &str, code: i32, part: &str) -> Result<()> {
         let mut command = cli.command(&Vec::from_iter(["--yes"].into_iter().chain(line.split(' '))));
-        let output = command.current_dir(&self.directory).envs(self.builder.environment().iter().cloned()).output()?;
+        let output =
+            command.current_dir(&self.directory).envs(self.builder.environment().iter().cloned()).output()?;
         let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-        ensure!(output.status.code() == Some(code) && text.contains(part), "`{line}`: expected {code} and `{part}`: {}\n{text}", output.status);
+        ensure!(
+            output.status.code() == Some(code) && text.contains(part),
+            "`{line}`: expected {code} and `{part}`: {}\n{text}",
+            output.status
+        );
         Ok(())
     }
 
@@ -72,7 +77,8 @@ impl Project<'_> {
 
     fn responds(&self, status: u16) -> Result<()> {
         let (client, gateway) = (Client::of_platform(self.platform)?, self.platform.hosts()?[0].address());
-        wait("the route", SOON, || client.expect(status, gateway, "https://site.example.test/", &[])).map(drop)
+        wait("the route", SOON, || client.expect(status, gateway, "https://site.example.test/", &[]))
+            .map(drop)
     }
 }
 
@@ -109,7 +115,8 @@ fn run(platform: &Platform) -> Result<Value> {
         project.expect(admin, "deploy", 4, "no-such-module")?;
         ["site", "worker"].iter().try_for_each(|app| project.runs(app, "v-two"))?;
         let history: HistoryView = admin.json(&["service", "history", "site"])?;
-        let found = Vec::from_iter(history.revisions[..2].iter().map(|one| (one.served, one.commit.as_deref())));
+        let found =
+            Vec::from_iter(history.revisions[..2].iter().map(|one| (one.served, one.commit.as_deref())));
         ensure!(found == [(Some(true), Some("abc123")), (Some(false), None)], "{history:?}");
         Ok(())
     })?;
@@ -150,7 +157,10 @@ fn deployer(project: &Project<'_>) -> Result<()> {
         project.expect(&ci, line, 1, "deployer ci may not")?;
         wait("the audit log", SOON, || {
             let log = project.platform.cli.run(&["audit", "--tail", "20"])?;
-            ensure!(log.lines().any(|it| it.contains("refused: deployer ci") && it.contains(entry)), "no `{entry}` in {log}");
+            ensure!(
+                log.lines().any(|it| it.contains("refused: deployer ci") && it.contains(entry)),
+                "no `{entry}` in {log}"
+            );
             Ok(())
         })?;
     }

@@ -1,6 +1,5 @@
 //! Pushes that send only the layers that hosts lack.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -88,17 +87,10 @@ fn extend(host: &Host, base: &str, name: &str, mib: u64) -> Result<()> {
 /// Pushes from the builder's Docker, and returns the archive's size. Unless the CLI is `local` to that Docker's network, it
 /// must fall back to `docker save`.
 fn push(platform: &Platform, builder: &Host, name: &str, local: bool) -> Result<u64> {
-    let cli = platform.cli.command(&["-o", "json", "image", "push", name]);
-    let process =
-        if local { builder.pid().context("the host is down")?.to_string() } else { "self".to_owned() };
-    let output = Command::new("nsenter")
-        .arg(format!("--net=/proc/{process}/ns/net"))
-        .arg(cli.get_program())
-        .args(cli.get_args())
-        .envs(cli.get_envs().filter_map(|(key, value)| Some((key, value?))))
-        .env("DOCKER_HOST", format!("unix://{}", builder.docker_socket().display()))
-        .env_remove("DOCKER_CONTEXT")
-        .output()?;
+    let words = ["-o", "json", "image", "push", name];
+    let mut cli =
+        if local { platform.cli.command_on(builder, &words)? } else { platform.cli.command(&words) };
+    let output = cli.env("DOCKER_HOST", format!("unix://{}", builder.docker_socket().display())).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let view: PushView = serde_json::from_slice(&output.stdout)?;
     let loaded = view.hosts.iter().filter(|host| host.state == PushState::Loaded).count();

@@ -1,7 +1,7 @@
 //! Applications and their images.
 
-pub mod deploy;
 pub mod changes;
+pub mod deploy;
 pub mod image_layers;
 pub mod images;
 pub mod jobs;

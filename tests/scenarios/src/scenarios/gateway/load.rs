@@ -54,12 +54,13 @@ pub fn run(platform: &Platform) -> Result<Value> {
 }
 
 fn update(platform: &Platform, client: &Client, hosts: &[Host]) -> Result<Value> {
-    let (_, requests) = under_load(client, NAME, &hosts.iter().map(Host::address).collect::<Vec<_>>(), || {
-        sleep(Duration::from_secs(1));
-        platform.apply(&spec(platform, "two")?)?;
-        sleep(Duration::from_secs(2));
-        Ok(())
-    })?;
+    let (_, requests) =
+        under_load(client, NAME, &hosts.iter().map(Host::address).collect::<Vec<_>>(), || {
+            sleep(Duration::from_secs(1));
+            platform.apply(&spec(platform, "two")?)?;
+            sleep(Duration::from_secs(2));
+            Ok(())
+        })?;
     all_succeeded(requests.iter(), 100)?;
     let page = |request: Option<&Request>| request.and_then(|request| request.page.as_ref().ok().cloned());
     let (first, last) = (page(requests.first()), page(requests.last()));
@@ -113,7 +114,8 @@ pub fn all_succeeded<'a>(requests: impl Iterator<Item = &'a Request> + Clone, le
 
 /// Sends requests to the gateways in turn while `act` runs. The client never retries.
 pub fn under_load<T>(
-    client: &Client, name: &'static str,
+    client: &Client,
+    name: &'static str,
     gateways: &[Ipv4Addr],
     act: impl FnOnce() -> Result<T>,
 ) -> Result<(T, Vec<Request>)> {

@@ -48,6 +48,7 @@ pub const SCENARIOS: &[Scenario] = &[
         act: behind_jump_host,
     },
     super::tutorial::TUTORIAL,
+    super::tutorial::DEPLOYS,
 ];
 
 const BINARIES: [&str; 4] = ["muster", "muster-agent", "muster-coordinator", "muster-writer"];
