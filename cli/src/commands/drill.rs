@@ -175,9 +175,9 @@ async fn until_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
 
 /// `nohup` started this: then it goes on without its terminal.
 fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
+    // A child inherits an ignored signal.
+    let probe = std::process::Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).output();
+    probe.is_ok_and(|output| output.status.success())
 }
 
 async fn watch(

@@ -70,8 +70,8 @@ pub async fn reboot(app: &App, args: &RebootArgs) -> Result<Exit> {
         args.hosts.iter().map(|name| host::find(&view, name)).collect::<Result<_>>()?
     };
     // Behind some providers' translation no interface has the public address.
-    let own = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().to_lowercase();
-    let named = |name: &Name| own.trim().split('.').next() == Some(name.as_str());
+    let own = rustix::system::uname().nodename().to_string_lossy().to_lowercase();
+    let named = |name: &Name| own.split('.').next() == Some(name.as_str());
     if let Some(own) = hosts.iter().find(|host| is_here(&host.address) || named(&host.name)) {
         return Err(would_end_itself(&own.name));
     }

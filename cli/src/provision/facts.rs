@@ -198,6 +198,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg(target_os = "linux")]
     async fn the_script_describes_this_machine() {
         let facts = Facts::read(&Remote::unprivileged()).await.unwrap();
         let own = Architecture::of(&std::fs::read(std::env::current_exe().unwrap()).unwrap());

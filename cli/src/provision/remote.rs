@@ -325,6 +325,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg(target_os = "linux")]
     async fn a_script_is_not_in_the_arguments_of_its_shell() {
         let script = "token=very-secret; cat /proc/$$/cmdline /proc/$PPID/cmdline";
         let arguments = Remote::unprivileged().run("test", script).await.unwrap();

@@ -90,6 +90,7 @@ pub async fn connect(address: &str, deadline: Duration) -> io::Result<Stream> {
 /// try would come after 12 s, when the host counts as down.
 fn hurry(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
+    #[cfg(target_os = "linux")]
     rustix::net::sockopt::set_tcp_thin_linear_timeouts(stream, true)?;
     Ok(())
 }
