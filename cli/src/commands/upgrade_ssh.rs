@@ -57,14 +57,13 @@ pub async fn run(app: &App, args: &UpgradeArgs) -> Result<Exit> {
 async fn upgrade(app: &App, args: &UpgradeArgs) -> Result<Exit> {
     let console = &app.console;
     let payload = Payload::read()?;
-    let version = payload.agent.version();
+    let version = payload.version()?;
     let client = app.client()?;
     let (view, group) = (client.status(PATIENCE).await?, coordinator::fetch(&client).await?);
     let machines = connect(app, args, &client, &view, &group).await?;
-    let unfit = machines.iter().filter_map(|machine| {
-        let mut binaries = payload.binaries(false);
-        binaries.find_map(|binary| checks::compatibility(machine.name.as_str(), &machine.facts, binary))
-    });
+    let unfit = machines
+        .iter()
+        .filter_map(|machine| checks::compatibility(machine.name.as_str(), &machine.facts, &payload, false));
     require_none(unfit.collect(), &[], UNCHANGED)?;
     let mut steps = steps(&machines, &payload, &view, &group, &version, args.back);
     check_start(&steps, &view, &group, &version, args.back)?;
@@ -183,19 +182,26 @@ fn steps<'a>(
         let (host, program, version) = (&machine.name, binary.name, clean(running));
         (!is_current).then_some(Step { host, program, version, machine, binary })
     };
+    // The checks have refused a machine without binaries.
+    let binaries = |machine: &Machine| payload.for_host(machine.name.as_str(), &machine.facts).ok();
     // A failed step is repeated before any other service is restarted.
     let mut hosts: Vec<&Machine> = machines.iter().collect();
     hosts.sort_by_key(|machine| !machine.facts.pending_restarts.contains(AGENT));
     let agents = hosts.into_iter().filter_map(|machine| {
         let id = &machine.facts.agent.as_ref()?.host;
-        step(machine, &payload.agent, &view.hosts.iter().find(|host| host.id == *id)?.facts.agent_version)
+        step(
+            machine,
+            binaries(machine)?.agent,
+            &view.hosts.iter().find(|host| host.id == *id)?.facts.agent_version,
+        )
     });
     let mut members: Vec<_> = group.coordinators.iter().collect();
     members.sort_by_key(|one| (one.reachable, one.leader));
     let coordinators = members.into_iter().filter_map(|one| {
         let is_it =
             |machine: &&Machine| machine.facts.coordinator.as_ref().is_some_and(|own| own.node == one.id);
-        step(machines.iter().find(is_it)?, &payload.coordinator, one.version.as_deref().unwrap_or_default())
+        let machine = machines.iter().find(is_it)?;
+        step(machine, binaries(machine)?.coordinator, one.version.as_deref().unwrap_or_default())
     });
     if back { coordinators.chain(agents).collect() } else { agents.chain(coordinators).collect() }
 }
@@ -261,11 +267,12 @@ async fn stage(
     board: &Board,
 ) -> Result<()> {
     let Machine { name, remote, facts } = machine;
-    for binary in payload.binaries(facts.binaries.contains_key(provision::payload::GOTATUN)) {
+    let binaries = payload.for_host(name.as_str(), facts).map_err(Failure::from)?;
+    for binary in binaries.needed(facts.binaries.contains_key(provision::payload::GOTATUN)) {
         let restarts =
             steps.iter().any(|step| std::ptr::eq(step.machine, machine) && step.program == binary.name);
         let is_stale = facts.binaries.get(binary.name).is_some_and(|digest| *digest != binary.digest);
-        let fits = checks::compatibility(name.as_str(), facts, binary).is_none();
+        let fits = checks::glibc(name.as_str(), facts, binary).is_none();
         if restarts || (is_stale && fits) {
             board.working(name, &format!("copying {}", binary.name));
             install::stage(remote, binary).await?;

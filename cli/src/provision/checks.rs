@@ -7,7 +7,7 @@ use muster_model::view::HostView;
 use super::elf::version_numbers;
 use super::facts::Facts;
 use super::install::missing_packages;
-use super::payload::{Binary, GOTATUN, Payload};
+use super::payload::{Binary, GOTATUN, HostBinaries, Payload};
 use super::server::Server;
 use crate::exit::{Exit, Failure};
 
@@ -39,6 +39,12 @@ impl Problem {
             message: message.into(),
             fix: fix.into(),
         }
+    }
+}
+
+impl From<Problem> for Failure {
+    fn from(Problem { host, check, message, fix }: Problem) -> Self {
+        Self::new(Exit::Refused, format!("{host}: {message} [{check}]")).hint(fix)
     }
 }
 
@@ -84,15 +90,18 @@ pub fn check(servers: &[Server], payload: &Payload, target: &Target<'_>) -> Vec<
     for (index, server) in servers.iter().enumerate() {
         let (label, facts) = (server.remote.label(), &server.facts);
         let needs_gotatun = !facts.has_wireguard && !facts.tools.contains(GOTATUN);
-        problems
-            .extend(payload.binaries(needs_gotatun).find_map(|binary| compatibility(&label, facts, binary)));
+        problems.extend(compatibility(&label, facts, payload, needs_gotatun));
         problems.extend(system(&label, facts));
         problems.extend(docker(&label, facts));
-        if needs_gotatun && target.needs_mesh && payload.gotatun.is_none() {
-            let directory = payload.agent.path.parent().unwrap_or(&payload.agent.path).display();
+        if needs_gotatun
+            && target.needs_mesh
+            && let Ok(HostBinaries { agent, gotatun: None, .. }) = payload.for_host(&label, facts)
+        {
+            let directory = agent.path.parent().unwrap_or(&agent.path).display();
             let fix = format!(
                 "boot a kernel with WireGuard (Linux 5.6 or later), or put the userspace implementation \
-                 `gotatun` into {directory} on this machine"
+                 `gotatun` for {} into {directory} on this machine",
+                agent.architecture
             );
             problems.push(Problem::new(&label, "wireguard", "its kernel has no WireGuard", fix));
         }
@@ -102,20 +111,19 @@ pub fn check(servers: &[Server], payload: &Payload, target: &Target<'_>) -> Vec<
     problems
 }
 
-/// Whether a host can run a binary.
+/// Whether this installation has binaries that a host can run.
 #[must_use]
-pub fn compatibility(label: &str, facts: &Facts, binary: &Binary) -> Option<Problem> {
+pub fn compatibility(label: &str, facts: &Facts, payload: &Payload, needs_gotatun: bool) -> Option<Problem> {
+    match payload.for_host(label, facts) {
+        Ok(binaries) => binaries.needed(needs_gotatun).find_map(|binary| glibc(label, facts, binary)),
+        Err(problem) => Some(problem),
+    }
+}
+
+/// Whether a host's C library is recent enough for a binary.
+#[must_use]
+pub fn glibc(label: &str, facts: &Facts, binary: &Binary) -> Option<Problem> {
     let path = binary.path.display();
-    if facts.kernel != "Linux" {
-        return Some(Problem::new(label, "system", format!("it runs {}", facts.kernel), "use a Linux host"));
-    }
-    if facts.architecture != Some(binary.architecture) {
-        let host = facts.architecture.map_or_else(|| "unknown".to_owned(), |found| found.to_string());
-        let message = format!("its architecture is {host}, but {path} is built for {}", binary.architecture);
-        let fix =
-            "build Muster on a machine of the host's architecture, and set MUSTER_BIN_DIR to those binaries";
-        return Some(Problem::new(label, "architecture", message, fix));
-    }
     let required = binary.glibc.as_ref()?;
     let found = facts.glibc.as_deref();
     (version_numbers(found.unwrap_or_default()) < version_numbers(required)).then(|| {
@@ -223,16 +231,21 @@ fn membership(label: &str, facts: &Facts, target: &Target<'_>) -> Option<Problem
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::installed::Installation;
     use crate::provision::elf::{Architecture, tests::header};
     use crate::provision::facts::AgentIdentity;
     use crate::provision::server::tests::server;
+    use crate::provision::{AGENT, COORDINATOR};
 
     fn problems(change: impl FnOnce(&mut Server)) -> Vec<Problem> {
         let binary = |name| Binary {
             glibc: Some("2.34".to_owned()),
             ..Binary::new(name, format!("/opt/{name}").into(), header(62)).unwrap()
         };
-        let payload = Payload { agent: binary("agent"), coordinator: binary("coordinator"), gotatun: None };
+        let payload = Payload {
+            installation: Installation::at("/opt".into()),
+            binaries: vec![binary(AGENT), binary(COORDINATOR)],
+        };
         let mut servers = [server(1), server(2)];
         change(&mut servers[1]);
         let name = Name::new("shop").unwrap();

@@ -77,7 +77,7 @@ pub fn required_glibc(file: &[u8]) -> Option<String> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// The header of a 64-bit little-endian executable.

@@ -11,6 +11,7 @@ use super::remote::{Remote, quote};
 use super::server::Server;
 use super::settings::Settings;
 use super::{AGENT, BIN_DIR, COORDINATOR};
+use crate::exit::Failure;
 use crate::output::clean;
 
 /// First line of every script that changes a host: a script of an interrupted command may still be running.
@@ -58,6 +59,7 @@ pub fn missing_packages(facts: &Facts) -> Vec<&'static Package> {
 /// A step fails.
 pub async fn prepare(server: &Server, payload: &Payload, board: &Board) -> Result<()> {
     let Server { remote, facts, name, .. } = server;
+    let binaries = payload.for_host(&remote.label(), facts).map_err(Failure::from)?;
     let missing: Vec<&str> = missing_packages(facts).iter().map(|package| package.name).collect();
     // An interrupted installation may have unpacked every command and configured none.
     let mut script = format!("{LOCK}\n");
@@ -70,7 +72,7 @@ pub async fn prepare(server: &Server, payload: &Payload, board: &Board) -> Resul
     remote.run("install packages", &script).await?;
     remote.run("start Docker", "systemctl enable --now docker").await?;
     let has_joined = facts.platforms().next().is_some();
-    for binary in payload.binaries(!facts.has_wireguard && !facts.tools.contains(GOTATUN)) {
+    for binary in binaries.needed(!facts.has_wireguard && !facts.tools.contains(GOTATUN)) {
         match facts.binaries.get(binary.name) {
             Some(digest) if *digest == binary.digest => {}
             // Replacing a binary that runs needs an order and health checks.

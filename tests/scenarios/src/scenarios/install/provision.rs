@@ -279,7 +279,9 @@ fn refusals(operator: &Operator, hosts: &[Host], create: &str) -> Result<()> {
     let original = fs::read(&agent)?;
     fs::write(&agent, [&original[..18], &[22, 0], &original[20..]].concat())?;
     operator.is_refused(create, "architecture", &["s390x"])?;
-    fs::write(&agent, original)?;
+    // From here on the installation has two architectures.
+    let native = agent.with_file_name(muster_model::image::pin::native_architecture());
+    fs::write(fresh(&native)?.join("muster-agent"), original)?;
 
     for host in hosts {
         ensure!(
