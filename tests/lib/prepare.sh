@@ -9,6 +9,8 @@ export MUSTER_BIN_DIR=${MUSTER_BIN_DIR:-$CARGO_TARGET_DIR/release}
 export MUSTER_CACHE=${MUSTER_CACHE:-/var/cache/muster}
 # One version string for all binaries, also in a build directory that other commits used: deploy/package refuses a mix.
 export MUSTER_COMMIT=${MUSTER_COMMIT:-$(git -C "$CLONE" rev-parse --short=7 HEAD 2>/dev/null)}
+# Tests never pull the images of a release.
+unset MUSTER_RELEASE_REGISTRY
 export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 [ ! -d "$HOME/.cargo/bin" ] || export PATH=$PATH:$HOME/.cargo/bin
 # What the quickstart needs, and what the tests need in addition.

@@ -31,12 +31,26 @@ pub async fn of_own(client: &Client, images: Vec<String>) -> ImagePlan {
 async fn request(client: &Client, request: PlanImagesRequest) -> ImagePlan {
     let reply = client.call(PATIENCE, async |mut control| control.plan_images(request.clone()).await).await;
     let why = match reply.map(|view| decode(&view)) {
-        Ok(Ok(plan)) => return plan,
+        Ok(Ok(plan)) => return with_builds_as_fallback(plan),
         Err(status) if is_unknown_call(&status) => return ImagePlan::default(),
         Err(status) => status.message().to_owned(),
         Ok(Err(error)) => error.to_string(),
     };
     ImagePlan { warnings: vec![format!("images were not checked: {why}")], ..ImagePlan::default() }
+}
+
+/// The operator did not choose a release's registry, so an image that it fails to supply is built instead.
+fn with_builds_as_fallback(mut plan: ImagePlan) -> ImagePlan {
+    for (image, problem) in &mut plan.missing {
+        if plan.settings.registry.is_none()
+            && !problem.registry.is_empty()
+            && recipes::of_image(image).is_some()
+        {
+            plan.warnings.push(format!("the published image of {image} is not available: {problem}"));
+            *problem = ImageProblem::local(ProblemCode::NotBuilt);
+        }
+    }
+    plan
 }
 
 /// The recipe that supplies a missing image. A registry that merely fails now may well have it.
@@ -58,4 +72,23 @@ pub fn merge(plan: &mut PlanView, images: &ImagePlan) {
     }
     plan.warnings.extend(images.warnings.iter().cloned());
     plan.refusals.extend(images.refusals.iter().cloned());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreachable_registry_leads_to_a_build_unless_the_spec_names_it() {
+        let image = "muster/postgres:17";
+        let problem = ImageProblem {
+            registry: "registry.example".to_owned(),
+            ..ImageProblem::local(ProblemCode::Unreachable)
+        };
+        let mut plan = ImagePlan { missing: [(image.to_owned(), problem)].into(), ..ImagePlan::default() };
+        let is_built = |plan| recipe_for(image, &with_builds_as_fallback(plan).missing[image]).is_some();
+        assert!(is_built(plan.clone()));
+        plan.settings.registry = Some("registry.example".to_owned());
+        assert!(!is_built(plan));
+    }
 }

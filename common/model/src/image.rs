@@ -3,6 +3,7 @@
 pub mod pin;
 pub mod query;
 pub mod reference;
+pub mod release;
 
 use std::fmt;
 use std::str::FromStr;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result};
 use muster_model::backup::{ImportStep, ImportView};
 use muster_model::image::IMAGE_NAMES_MAX;
-use muster_model::image::pin::Content;
+use muster_model::image::pin::{Content, ImageProblem, ProblemCode};
+use muster_model::image::release::Release;
 use muster_proto::control::ImportPlatformRequest;
 use serde::Serialize;
 
@@ -48,6 +49,11 @@ pub async fn run(client: &Client, console: &Console, recovery: &Recovery) -> Res
         let mut found = lookup::of_own(client, images.to_vec()).await;
         // The spec with these settings is not applied yet.
         found.settings = export.spec.images.clone();
+        if Release::current().is_some() && !Release::applies_to(&found.settings) {
+            // The lookup found published images, which this spec does not use.
+            let not_built = |image: &String| (image.clone(), ImageProblem::local(ProblemCode::NotBuilt));
+            found.missing = images.iter().map(not_built).collect();
+        }
         if found.settings.registry.is_none() {
             build::missing(client, console, &found).await.context("the spec is not applied yet")?;
         }

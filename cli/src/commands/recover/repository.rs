@@ -10,6 +10,8 @@ use muster_model::backup::{
     BackupError, CommandFailure, EXPORT_FORMAT, HexSecret, PlatformExport, RepositoryAccess, Source,
 };
 use muster_model::ids::Name;
+use muster_model::image::reference::Reference;
+use muster_model::image::release::Release;
 use muster_model::spec::SECRET_LEN_MAX;
 use muster_model::time::Timestamp;
 use muster_proto::control::ImageBuild;
@@ -27,8 +29,10 @@ use crate::images::{docker, recipes};
 use crate::output::clean;
 use crate::provision::board::Board;
 use crate::provision::destination::HostArgument;
+use crate::provision::facts::Facts;
 use crate::provision::payload::Payload;
 use crate::provision::remote::{Remote, quote};
+use crate::provision::server::Server;
 use crate::provision::{install, server};
 use crate::terminal::without_echo;
 
@@ -111,16 +115,16 @@ pub async fn read(app: &App, args: &RecoverArgs, access: &RepositoryAccess) -> R
         args.image.as_deref().map_or_else(|| ["--pull=never", recipe.image()], |own| ["--pull=missing", own]);
     let argv: Vec<&str> = RUN.split_whitespace().chain(image).chain(READER).collect();
     let output = if !args.read_on_server && docker::architecture().await.is_some() {
-        if args.image.is_none() && !has_image(recipe.image()).await? {
+        if args.image.is_none() && !has_image(recipe.image()).await? && !pull_here(recipe.image()).await {
             app.console.note(format!("Building {} with this machine's Docker", recipe.image()));
             docker::build(&app.console, recipe, &ImageBuild::default()).await?;
         }
         app.console.note("Reading the repository");
         run_here(&argv, request.expose()).await?
     } else {
-        let remote = server_with_docker(app, args).await?;
+        let Server { remote, facts, .. } = server_with_docker(app, args).await?;
         if args.image.is_none() {
-            build_on(&remote, &app.console, recipe).await?;
+            build_on(&remote, &facts, &app.console, recipe).await?;
         }
         app.console.note(format!("Reading the repository from {}", remote.label()));
         let script = argv.iter().fold("docker".to_owned(), |line, word| format!("{line} {}", quote(word)));
@@ -131,6 +135,18 @@ pub async fn read(app: &App, args: &RecoverArgs, access: &RepositoryAccess) -> R
 
 async fn has_image(image: &str) -> Result<bool> {
     Ok(Command::new("docker").args(["image", "inspect", image]).output().await?.status.success())
+}
+
+/// The script that gets a release's image under its usual name; absent in other builds.
+fn pull_script(image: &str) -> Option<String> {
+    let (repository, tag) = Release::current()?.locate(&Reference::parse(image))?;
+    let source = quote(&format!("{repository}:{tag}"));
+    Some(format!("docker pull {source} && docker tag {source} {image}"))
+}
+
+async fn pull_here(image: &str) -> bool {
+    let Some(script) = pull_script(image) else { return false };
+    Command::new("sh").args(["-c", &script]).output().await.is_ok_and(|output| output.status.success())
 }
 
 async fn run_here(argv: &[&str], request: &str) -> Result<String> {
@@ -147,7 +163,7 @@ async fn run_here(argv: &[&str], request: &str) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-async fn server_with_docker(app: &App, args: &RecoverArgs) -> Result<Remote> {
+async fn server_with_docker(app: &App, args: &RecoverArgs) -> Result<Server> {
     let local = args.local.clone().map(|overrides| HostArgument { destination: None, overrides });
     let Some(host) = local.or_else(|| args.hosts.first().cloned()) else {
         let failure =
@@ -169,17 +185,23 @@ async fn server_with_docker(app: &App, args: &RecoverArgs) -> Result<Remote> {
         )?;
         install::prepare(&server, &Payload::read()?, &Board::new(&app.console)).await?;
     }
-    Ok(server.remote)
+    Ok(server)
 }
 
-async fn build_on(remote: &Remote, console: &Console, recipe: &recipes::Recipe) -> Result<()> {
+async fn build_on(remote: &Remote, facts: &Facts, console: &Console, recipe: &recipes::Recipe) -> Result<()> {
     let image = recipe.image();
     if !remote.run("list images", &format!("docker images --quiet {image}")).await?.trim().is_empty() {
         return Ok(());
     }
+    if let Some(script) = pull_script(image)
+        && remote.run("pull the image", &script).await.is_ok()
+    {
+        return Ok(());
+    }
     console.note(format!("Building {image} on {}", remote.label()));
     let mut context = Vec::new();
-    recipe.context()?.read_to_end(&mut context)?;
+    let architecture = facts.architecture.map(|found| found.to_string()).unwrap_or_default();
+    recipe.context(&architecture)?.read_to_end(&mut context)?;
     let script = format!("docker build --network host --force-rm --tag {image} - >&2");
     remote.run_with_input(&format!("build {image}"), &script, &context).await.map(drop)
 }
