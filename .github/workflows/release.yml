@@ -1,0 +1,171 @@
+# Builds a draft release from a tag: docs/development/releasing.md.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+# All releases use the same names for the images of a single architecture.
+concurrency: release
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  names:
+    runs-on: ubuntu-24.04
+    outputs:
+      commit: ${{ steps.names.outputs.commit }}
+      registry: ${{ steps.names.outputs.registry }}
+      rust: ${{ steps.names.outputs.rust }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: names
+        run: |
+          setting() { sed -n "s/^$1 = \"\(.*\)\"$/\1/p" Cargo.toml; }
+          if [ "$GITHUB_REF_NAME" != "v$(setting version)" ]; then
+            echo "::error::The tag must be v$(setting version), as in Cargo.toml."
+            exit 1
+          fi
+          {
+            echo "commit=$(git rev-parse HEAD | cut -c1-7)"
+            echo "registry=ghcr.io/${GITHUB_REPOSITORY,,}"
+            echo "rust=$(setting rust-version)"
+          } >>"$GITHUB_OUTPUT"
+
+  linux:
+    needs: names
+    strategy:
+      matrix:
+        include:
+          - { arch: amd64, runner: ubuntu-24.04 }
+          - { arch: arm64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
+    # The runner's glibc is newer than that of the oldest supported hosts. deploy/package checks the result.
+    container: rust:${{ needs.names.outputs.rust }}-bookworm
+    env:
+      MUSTER_COMMIT: ${{ needs.names.outputs.commit }}
+      MUSTER_RELEASE_REGISTRY: ${{ needs.names.outputs.registry }}
+    steps:
+      - uses: actions/checkout@v5
+      - run: |
+          deploy/package
+          mkdir built
+          tar -xf target/package/*.tar.gz -C built --strip-components 1
+      - uses: actions/upload-artifact@v6
+        with:
+          name: bin-${{ matrix.arch }}
+          path: built/bin
+          if-no-files-found: error
+
+  macos:
+    needs: names
+    runs-on: macos-15
+    env:
+      MUSTER_COMMIT: ${{ needs.names.outputs.commit }}
+      MUSTER_RELEASE_REGISTRY: ${{ needs.names.outputs.registry }}
+      RUSTUP_TOOLCHAIN: ${{ needs.names.outputs.rust }}
+    steps:
+      - uses: actions/checkout@v5
+      - run: |
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+          cargo build --locked --profile dist -p muster-cli
+          target/dist/muster --version
+      - uses: actions/upload-artifact@v6
+        with:
+          name: bin-macos
+          path: target/dist/muster
+          if-no-files-found: error
+
+  packages:
+    needs: [linux, macos]
+    strategy:
+      matrix:
+        include:
+          - { arch: amd64, runner: ubuntu-24.04, options: --host-dir bin-arm64 --macos-cli bin-macos/muster }
+          - { arch: arm64, runner: ubuntu-24.04-arm, options: --host-dir bin-amd64 }
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/download-artifact@v7
+        with:
+          pattern: bin-*
+      - run: |
+          chmod +x bin-*/*
+          deploy/package --bin-dir bin-${{ matrix.arch }} ${{ matrix.options }}
+      - uses: actions/upload-artifact@v6
+        with:
+          name: packages-${{ matrix.arch }}
+          path: target/package/muster*
+          if-no-files-found: error
+
+  images:
+    needs: [names, linux]
+    strategy:
+      matrix:
+        include:
+          - { arch: amd64, runner: ubuntu-24.04 }
+          - { arch: arm64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
+    permissions:
+      packages: write
+    env:
+      ARCH: ${{ matrix.arch }}
+      REGISTRY: ${{ needs.names.outputs.registry }}
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          name: bin-${{ matrix.arch }}
+          path: bin
+      - name: Make room for the images
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+      - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+        env:
+          TOKEN: ${{ github.token }}
+      - run: |
+          chmod +x bin/*
+          bin/muster image build --push "$REGISTRY/$ARCH" -o json | jq -er '.images[] | split("/") | last' >images.txt
+      - uses: actions/upload-artifact@v6
+        with:
+          name: images-${{ matrix.arch }}
+          path: images.txt
+
+  release:
+    needs: [names, packages, images]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+      packages: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+      REGISTRY: ${{ needs.names.outputs.registry }}
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          name: images-amd64
+      - uses: actions/download-artifact@v7
+        with:
+          pattern: packages-*
+          path: packages
+          merge-multiple: true
+      # common/model/src/image/release.rs derives the same names.
+      - name: Join the architectures under the release's tags
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          while read -r image; do
+            docker buildx imagetools create --tag "$REGISTRY/$image-$GITHUB_REF_NAME" "$REGISTRY"/{amd64,arm64}/"$image"
+          done <images.txt
+      - name: Check that the images are public
+        run: |
+          docker logout ghcr.io
+          xargs -I {} docker buildx imagetools inspect "$REGISTRY/{}-$GITHUB_REF_NAME" <images.txt
+      - name: Create the draft
+        working-directory: packages
+        run: |
+          sha256sum muster* >SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --draft --verify-tag \
+            --title "Muster ${GITHUB_REF_NAME#v}" --notes "CHANGELOG.md lists the changes." muster* SHA256SUMS
