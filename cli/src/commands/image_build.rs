@@ -7,7 +7,7 @@ use muster_proto::control::ImageBuild;
 use crate::app::App;
 use crate::args::BuildArgs;
 use crate::exit::{Exit, Failure};
-use crate::images::build::{Builder, refuse_foreign_writer};
+use crate::images::build::Builder;
 use crate::images::recipes::{self, Recipe};
 use crate::images::{docker, lookup};
 
@@ -61,14 +61,13 @@ async fn build_here(
     options: &ImageBuild,
     registry: Option<&str>,
 ) -> Result<Vec<String>> {
-    let Some(architecture) = docker::architecture().await else {
+    if docker::architecture().await.is_none() {
         let hint = "start Docker, or build on a host of a platform with `--host HOST`";
         return Err(Failure::new(Exit::Error, "Docker is not responding on this machine").hint(hint).into());
-    };
+    }
     let mut built = Vec::new();
     for (number, recipe) in (1..).zip(recipes::parents_first(recipes)) {
         let image = recipe.image();
-        refuse_foreign_writer(recipe, &architecture)?;
         app.console.note(format!("Building {image} ({number} of {})", recipes.len()));
         docker::build(&app.console, recipe, options).await?;
         let target = registry.map(|registry| image.replacen("muster", registry, 1));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use muster_model::ids::Name;
-use muster_model::image::pin::{ImageProblem, PINS_FEATURE, native_architecture};
+use muster_model::image::pin::{ImageProblem, PINS_FEATURE};
 use muster_model::image::query::ImagePlan;
 use muster_model::image::{HostImagesView, PushState};
 use muster_model::spec::Span;
@@ -115,7 +115,6 @@ impl Builder<'_> {
         for (number, recipe) in (1..).zip(recipes::parents_first(recipes)) {
             let step = format!("Building {} ({number} of {})", recipe.image(), recipes.len());
             for (architecture, hosts) in &by_architecture {
-                refuse_foreign_writer(recipe, architecture)?;
                 if local.as_deref() == Some(architecture) {
                     self.console.note(format!("{step} with this machine's Docker"));
                     self.build_here(recipe, hosts).await?;
@@ -166,7 +165,7 @@ impl Builder<'_> {
     }
 
     async fn send_context(&self, recipe: &Recipe, host: &HostView) -> Result<()> {
-        let archive = Archive::of_context(recipe.context()?, recipe.image())?;
+        let archive = Archive::of_context(recipe.context(&host.facts.architecture)?, recipe.image())?;
         let build = Some(recipe.options(&self.options));
         self.send(&archive, &Target { hosts: vec![host.name.clone()], timeout: TIMEOUT, build, brief: true })
             .await
@@ -198,22 +197,6 @@ impl Builder<'_> {
         );
         Err(Failure::new(Exit::Error, message).hint(hint).into())
     }
-}
-
-/// The writer's image holds this installation's binary, which runs on one architecture.
-///
-/// # Errors
-/// `architecture` is another one.
-pub fn refuse_foreign_writer(recipe: &Recipe, architecture: &str) -> Result<()> {
-    if recipe.name != WRITER || architecture == native_architecture() {
-        return Ok(());
-    }
-    let message = format!(
-        "muster-writer is built for {}, the image is needed for {architecture}",
-        native_architecture()
-    );
-    let hint = format!("run `muster image build writer` with Muster's package for {architecture}");
-    Err(Failure::new(Exit::Error, message).hint(hint).into())
 }
 
 #[cfg(test)]

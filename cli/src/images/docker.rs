@@ -68,7 +68,8 @@ async fn build_one(console: &Console, recipe: &Recipe, options: &ImageBuild) -> 
     arguments.push("-".to_owned());
     let hint = "a build needs Docker Hub and the package mirrors (`images.build_args` names others); \
                 `muster image build --host HOST` builds on a host instead";
-    run(console, recipe.image(), &arguments, Some(recipe.context()?), hint).await
+    let architecture = architecture().await.context("Docker is not responding on this machine")?;
+    run(console, recipe.image(), &arguments, Some(recipe.context(&architecture)?), hint).await
 }
 
 /// Pushes an image to a registry under another name.

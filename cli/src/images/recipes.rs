@@ -11,11 +11,12 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use anyhow::{Context as _, Result};
+use muster_model::image::pin::native_architecture;
 use muster_model::image::reference::Reference;
 use muster_proto::control::ImageBuild;
 
 use crate::exit::{Exit, Failure};
-use crate::installed;
+use crate::installed::Installation;
 
 /// The recipe whose context also holds a binary of this installation.
 pub const WRITER: &str = "writer";
@@ -179,8 +180,8 @@ impl Recipe {
     /// The build context as a tar archive. The same recipe gives the same bytes, so Docker's layer cache applies.
     ///
     /// # Errors
-    /// The writer's binary is not installed, or the temporary file cannot be written.
-    pub fn context(&self) -> Result<File> {
+    /// The writer's binary is not installed for `architecture`, or the temporary file cannot be written.
+    pub fn context(&self, architecture: &str) -> Result<File> {
         let mut builder = tar::Builder::new(tempfile::tempfile().context("cannot create a temporary file")?);
         let mut append = |path: &str, data: &[u8]| {
             let mut header = tar::Header::new_gnu();
@@ -196,7 +197,7 @@ impl Recipe {
             append(path, text.as_bytes())?;
         }
         if self.name == WRITER {
-            append(WRITER_BINARY, &std::fs::read(installed::binary(WRITER_BINARY)?)?)?;
+            append(WRITER_BINARY, &Installation::locate()?.read(WRITER_BINARY, architecture)?)?;
         }
         let mut file = builder.into_inner()?;
         file.rewind()?;
@@ -208,7 +209,7 @@ impl Recipe {
     /// # Errors
     /// The directory exists, or cannot be written.
     pub fn write_to(&self, directory: &Path) -> Result<()> {
-        let context = self.context()?;
+        let context = self.context(native_architecture())?;
         let written =
             std::fs::create_dir(directory).and_then(|()| tar::Archive::new(context).unpack(directory));
         written.with_context(|| format!("cannot create {}", directory.display()))

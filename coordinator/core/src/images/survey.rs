@@ -6,6 +6,7 @@ use muster_model::ids::HostId;
 use muster_model::image::pin::{Content, ImageProblem, ProblemCode};
 use muster_model::image::query::{Inventory, LocalImage};
 use muster_model::image::reference::Reference;
+use muster_model::image::release::Release;
 use muster_model::spec::ImageSettings;
 
 /// The inventories of the hosts that responded.
@@ -92,7 +93,7 @@ impl Survey {
         let was_pushed = matches!(pinned, Some(Content::Local { .. })) && name.own_name().is_none();
         match (on_hosts, repository) {
             (Some(content), _) if !explicit => Origin::Known(content),
-            (_, None) => missing(ProblemCode::NotBuilt),
+            (_, None) => published(Release::current(), settings, &name, pinned),
             _ if name.suffix.is_some() || (was_pushed && !explicit) => missing(ProblemCode::NotPushed),
             (on_hosts, Some(repository)) => {
                 let fallback = on_hosts.filter(|_| !matches!(pinned, Some(Content::Registry { .. })));
@@ -102,6 +103,43 @@ impl Survey {
     }
 }
 
+/// The origin of an own image that no host has under its name. A service that runs built content is not moved to a release's.
+fn published(
+    release: Option<Release>,
+    settings: &ImageSettings,
+    name: &Reference<'_>,
+    pinned: Option<&Content>,
+) -> Origin {
+    let applies = Release::applies_to(settings) && !matches!(pinned, Some(Content::Local { .. }));
+    match release.filter(|_| applies).and_then(|release| release.locate(name)) {
+        Some((repository, tag)) => Origin::Registry { repository, tag, fallback: None },
+        None => Origin::Missing(ImageProblem::local(ProblemCode::NotBuilt)),
+    }
+}
+
 fn local(image: &LocalImage) -> Content {
     Content::Local { fingerprint: image.fingerprint.clone(), architecture: image.architecture.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_release_supplies_own_images_unless_the_platform_builds_them() {
+        let release = Some(Release { registry: "registry.example/m", version: "1.2.3" });
+        let (mut settings, name) = (ImageSettings::default(), Reference::parse("muster/postgres:17"));
+        let (repository, tag) = ("registry.example/m/postgres".to_owned(), "17-v1.2.3".to_owned());
+        assert_eq!(
+            published(release, &settings, &name, None),
+            Origin::Registry { repository, tag, fallback: None }
+        );
+
+        let not_built = Origin::Missing(ImageProblem::local(ProblemCode::NotBuilt));
+        let built = Content::Local { fingerprint: "sha256:a".to_owned(), architecture: "amd64".to_owned() };
+        assert_eq!(published(release, &settings, &name, Some(&built)), not_built);
+        assert_eq!(published(Release::current(), &settings, &name, None), not_built);
+        settings.build_args.insert("DEBIAN_MIRROR".to_owned(), "http://mirror.example".to_owned());
+        assert_eq!(published(release, &settings, &name, None), not_built);
+    }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use muster_model::ids::Name;
 use muster_model::image::pin::{Content, ImageProblem, PINS_FEATURE};
 use muster_model::image::query::{ImagePlan, Pin};
+use muster_model::image::reference::Reference;
 use muster_model::spec::PlatformSpec;
 use muster_model::time::Timestamp;
 use muster_model::view::ChangeView;
@@ -95,7 +96,7 @@ pub fn review(
                 plan.missing.insert(image.clone(), problem.clone());
             }
             (Some(pinned), Ok(content)) if !survey.is_same(pinned, content) => {
-                if !follows_tag(spec, service) {
+                if !follows_tag(spec, service) || is_of_release(spec, image, content) {
                     plan.warnings.push(format!(
                         "{service}: {image} has new content; roll it out with `muster service update {service} --image {image}`"
                     ));
@@ -125,6 +126,12 @@ pub fn review(
         ));
     }
     plan
+}
+
+/// Each release publishes new content, but upgrading Muster must restart nothing.
+fn is_of_release(spec: &PlatformSpec, image: &str, content: &Content) -> bool {
+    let is_own = Reference::parse(image).own_name().is_some();
+    is_own && spec.images.registry.is_none() && matches!(content, Content::Registry { .. })
 }
 
 fn follows_tag(spec: &PlatformSpec, service: &Name) -> bool {
