@@ -4,6 +4,7 @@ pub mod layers;
 pub mod pin;
 pub mod query;
 pub mod reference;
+pub mod release;
 
 use std::fmt;
 use std::str::FromStr;
