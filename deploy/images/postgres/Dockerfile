@@ -2,6 +2,7 @@
 # variant: postgres-17 muster/postgres:17 BASE=${DEBIAN_13_IMAGE} POSTGRES=17 EXTRAS=yes
 # variant: postgres-18 muster/postgres:18 BASE=${DEBIAN_TESTING_IMAGE} POSTGRES=18 EXTRAS=yes
 # PostgreSQL from Debian, and Patroni from PyPI in /opt/patroni. tini reaps orphaned processes.
+# disk-mib: 2048
 ARG DEBIAN_IMAGE=debian:12-slim
 ARG DEBIAN_13_IMAGE=debian:13-slim
 ARG DEBIAN_TESTING_IMAGE=debian:forky-slim
@@ -30,15 +31,20 @@ ARG EXTRAS=no
 RUN set -eu; \
     [ "$EXTRAS" = yes ] || exit 0; \
     cd /tmp; \
-    apt-get download "postgresql-$POSTGRES-postgis-3"; \
+    apt-get download "postgresql-$POSTGRES-postgis-3" locales-all; \
     dpkg-deb -R postgresql-*-postgis-3_*.deb postgis; \
     sed -i -E '/^Depends:/ s/, lib(gdal|sfcgal)[^,]*//g' postgis/DEBIAN/control; \
     dpkg-deb -Znone -b postgis trimmed.deb; \
     apt-get -y --no-install-recommends install ./trimmed.deb "postgresql-$POSTGRES-pgvector"; \
     find /usr/lib/postgresql /usr/share/postgresql \( -name '*raster*' -o -name '*sfcgal*' -o -name 'rtpostgis*' \) ! -type d -delete; \
+    dpkg-deb -x locales-all_*.deb locales; \
     for locale in cs_CZ da_DK de_AT de_CH de_DE en_AU en_CA en_GB en_IN en_US es_ES es_MX fi_FI fr_CA fr_FR it_IT ja_JP \
-      ko_KR nb_NO nl_NL pl_PL pt_BR pt_PT ru_RU sv_SE tr_TR uk_UA zh_CN; do echo "$locale"; done | \
-      xargs -P 4 -I % localedef --no-archive -i % -f UTF-8 /tmp/%.utf8
+      ko_KR nb_NO nl_NL pl_PL pt_BR pt_PT ru_RU sv_SE tr_TR uk_UA zh_CN; do \
+      compiled=locales/usr/lib/locale/$locale; \
+      [ ! -e "$compiled.utf8" ] || compiled=$compiled.utf8; \
+      cp -rL "$compiled" "$locale.utf8"; \
+    done; \
+    rm -r locales postgis ./*.deb
 ARG PIP_INDEX_URL=
 COPY requirements.txt requirements-build.txt /tmp/
 # Bytecode is not checked against file times: a read-only container would otherwise recompile at every start.
