@@ -74,7 +74,9 @@ service: |
   backup: { live: true }
   ports: [3000]
   probe: { http: { port: 3000, path: /api/health }, every: 5s, timeout: 3s }
-  resources: { memory: 512MiB }
+  # Plugins are downloaded to /tmp.
+  tmpfs: [{ path: /tmp, size: 256MiB }]
+  resources: { memory: 1GiB }
   {% if settings.host is defined %}
   routes: [{ host: {{ settings.host }}, port: 3000 }]
   {% endif %}
