@@ -1,6 +1,7 @@
 //! Shows what goes on while a command waits: live lines on a terminal, timestamped lines elsewhere. Waits for nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
@@ -14,6 +15,14 @@ const TICK: Duration = Duration::from_millis(120);
 const UPDATES: Millis = Millis::seconds(15);
 /// After this long without progress, the reasons are printed.
 const STALL: Millis = Millis::seconds(30);
+
+/// The terminal's live lines, which concurrent waits share.
+static BARS: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
+
+/// Prints a note above the live lines.
+pub fn note(console: &Console, text: &str) {
+    BARS.suspend(|| console.note(text));
+}
 
 /// The lines of one wait.
 pub struct Progress {
@@ -34,7 +43,7 @@ impl Progress {
     /// Nothing shown yet.
     #[must_use]
     pub fn new(console: &Console) -> Self {
-        let bars = console.err_is_terminal.then(MultiProgress::new);
+        let bars = console.err_is_terminal.then(|| BARS.clone());
         Self {
             console: console.clone(),
             bars,

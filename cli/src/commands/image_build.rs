@@ -22,8 +22,11 @@ pub async fn run(app: &App, args: BuildArgs) -> Result<Exit> {
             .hint(hint)
             .into());
     }
-    let mut options =
-        ImageBuild { arguments: args.build_args.into_iter().collect(), no_cache: args.no_cache };
+    let options = ImageBuild {
+        arguments: args.build_args.into_iter().collect(),
+        no_cache: args.no_cache,
+        ..ImageBuild::default()
+    };
     let client = match (registry, app.client()) {
         (None, Ok(client)) => Some(client),
         (None, Err(error)) if args.host.is_some() || app.globals.context.is_some() => return Err(error),
@@ -35,10 +38,12 @@ pub async fn run(app: &App, args: BuildArgs) -> Result<Exit> {
     };
     let built = match &client {
         Some(client) => {
-            for (name, value) in lookup::of_own(client, Vec::new()).await.settings.build_args {
-                options.arguments.entry(name).or_insert(value);
-            }
-            Builder { client, console: &app.console, options, host: args.host }.build(&recipes).await?;
+            let mut settings = lookup::of_own(client, Vec::new()).await.settings;
+            settings.build_args.extend(options.arguments);
+            let mut builder = Builder::new(client, &app.console, &settings);
+            builder.options.no_cache = args.no_cache;
+            builder.host = args.host;
+            builder.build(&recipes).await?;
             recipes.iter().map(|recipe| recipe.image().to_owned()).collect()
         }
         None => build_here(app, &recipes, &options, registry).await?,

@@ -16,7 +16,7 @@ use super::recipes::Recipe;
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tone, clean};
-use crate::progress::Progress;
+use crate::progress::{self, Progress};
 
 /// Longest wait for `docker version`.
 const RESPONSE: Duration = Duration::from_secs(15);
@@ -25,14 +25,44 @@ const LAST_LINES: usize = 15;
 
 /// The architecture of this machine's Docker Engine; absent if none for Linux responds.
 pub async fn architecture() -> Option<String> {
+    query("version", "{{.Server.Os}}/{{.Server.Arch}}").await?.strip_prefix("linux/").map(str::to_owned)
+}
+
+/// How many builds it runs at a time: one for each 2 GiB of its memory, and three at most.
+pub async fn concurrency() -> usize {
+    let bytes = query("info", "{{.MemTotal}}").await.and_then(|text| text.parse::<usize>().ok());
+    bytes.unwrap_or(0).div_ceil(2 << 30).clamp(1, 3)
+}
+
+async fn query(command: &str, format: &str) -> Option<String> {
     let mut docker = Command::new("docker");
-    docker
-        .args(["version", "--format", "{{.Server.Os}}/{{.Server.Arch}}"])
-        .stdin(Stdio::null())
-        .kill_on_drop(true);
+    docker.args([command, "--format", format]).stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(RESPONSE, docker.output()).await.ok()?.ok()?;
-    let platform = String::from_utf8(output.stdout).ok().filter(|_| output.status.success())?;
-    platform.trim().strip_prefix("linux/").map(str::to_owned)
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// The hint for a build that failed with this output. Compilers and package managers report their causes only as text.
+#[must_use]
+pub fn build_hint(output: &str) -> &'static str {
+    let output = output.to_lowercase();
+    let has = |words: &[&str]| words.iter().any(|word| output.contains(word));
+    if has(&["no space left", "enough free space"]) {
+        "Docker's disk is full: free some space, or build elsewhere with `muster image build NAME --host HOST`"
+    } else if has(&["signal: killed", "code: 137", "cannot allocate memory"]) {
+        "the build ran out of memory: give Docker more, or build elsewhere with `muster image build NAME --host HOST`"
+    } else if has(&[
+        "failed to fetch",
+        "failed to resolve",
+        "dial tcp",
+        "no such host",
+        "timeout",
+        "toomanyrequests",
+        "no matching distribution",
+    ]) {
+        "a build needs Docker Hub and the package mirrors (`images.build_args` names others)"
+    } else {
+        "fix the cause, then run the command again"
+    }
 }
 
 /// Builds a recipe under its own tag, after any parent that this Docker lacks.
@@ -45,7 +75,7 @@ pub async fn build(console: &Console, recipe: &Recipe, options: &ImageBuild) -> 
         present.extend(has(ancestor.image()).await.then(|| ancestor.image()));
     }
     for parent in recipe.missing_ancestors(&|image| present.contains(&image)) {
-        console.note(format!("Building {}, which {} extends", parent.image(), recipe.image()));
+        progress::note(console, &format!("Building {}, which {} extends", parent.image(), recipe.image()));
         build_one(console, parent, &parent.options(options)).await?;
     }
     build_one(console, recipe, &recipe.options(options)).await
@@ -66,9 +96,7 @@ async fn build_one(console: &Console, recipe: &Recipe, options: &ImageBuild) -> 
         arguments.extend((!extends_own_image(options.arguments.values())).then(|| "--pull".to_owned()));
     }
     arguments.push("-".to_owned());
-    let hint = "a build needs Docker Hub and the package mirrors (`images.build_args` names others); \
-                `muster image build --host HOST` builds on a host instead";
-    run(console, recipe.image(), &arguments, Some(recipe.context()?), hint).await
+    run(console, recipe.image(), &arguments, Some(recipe.context()?), build_hint).await
 }
 
 /// Pushes an image to a registry under another name.
@@ -76,7 +104,8 @@ async fn build_one(console: &Console, recipe: &Recipe, options: &ImageBuild) -> 
 /// # Errors
 /// The registry refused it.
 pub async fn push(console: &Console, image: &str, target: &str) -> Result<()> {
-    let hint = "check the registry's name, and run `docker login` for it on this machine";
+    let hint: fn(&str) -> &'static str =
+        |_| "check the registry's name, and run `docker login` for it on this machine";
     run(console, target, &["tag", image, target].map(str::to_owned), None, hint).await?;
     run(console, target, &["push", target].map(str::to_owned), None, hint).await
 }
@@ -87,7 +116,7 @@ async fn run(
     about: &str,
     arguments: &[String],
     input: Option<File>,
-    hint: &str,
+    hint: fn(&str) -> &'static str,
 ) -> Result<()> {
     let (output, writer) = std::io::pipe()?;
     let mut docker = Command::new("docker");
@@ -115,6 +144,7 @@ async fn run(
         return Ok(());
     }
     let message = format!("`docker {}` of {about} failed:\n  {}", arguments[0], last.join("\n  "));
+    let hint = hint(&message);
     Err(Failure::new(Exit::Error, message).hint(hint).into())
 }
 
@@ -126,4 +156,21 @@ fn without_colours(line: &str) -> String {
 fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hint_names_the_cause() {
+        for (output, cause) in [
+            ("compile: signal: killed", "memory"),
+            ("E: Failed to fetch a.deb (28: No space left on device)", "disk"),
+            ("E: Failed to fetch InRelease", "mirrors"),
+            ("main.go:3: syntax error", "fix the cause"),
+        ] {
+            assert!(build_hint(output).contains(cause), "{output}");
+        }
+    }
 }

@@ -4,4 +4,5 @@ pub mod build;
 pub mod docker;
 pub mod lookup;
 pub mod recipes;
+mod schedule;
 pub mod transfer;

@@ -5,12 +5,14 @@
 //!
 //! A recipe extends another one's image if that is the default of a build argument with `PARENT` in its name.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Seek as _;
 use std::path::Path;
 use std::sync::LazyLock;
 
 use anyhow::{Context as _, Result};
+use muster_model::image::build::{BaseSource, BuildNeeds};
 use muster_model::image::reference::Reference;
 use muster_proto::control::ImageBuild;
 
@@ -169,6 +171,34 @@ impl Recipe {
         options
     }
 
+    /// The memory and disk space of its build: the comments `# memory-mib:` and `# disk-mib:`, or the defaults.
+    #[must_use]
+    pub fn resources(&self) -> BuildNeeds {
+        let stated = |key: &str| {
+            self.directory.dockerfile.lines().find_map(|line| line.strip_prefix(key)?.parse().ok())
+        };
+        let default = BuildNeeds::default();
+        BuildNeeds {
+            memory_mib: stated("# memory-mib: ").unwrap_or(default.memory_mib),
+            disk_mib: stated("# disk-mib: ").unwrap_or(default.disk_mib),
+            ..default
+        }
+    }
+
+    /// Its resources, and its base images: the values of the `_IMAGE` arguments that it uses.
+    #[must_use]
+    pub fn needs(&self, given: &ImageBuild, mirrors: &BTreeMap<String, Vec<String>>) -> BuildNeeds {
+        let text = self.dockerfile();
+        let base = |line: &str| {
+            let (argument, default) = line.strip_prefix("ARG ")?.split_once('=')?;
+            let image = given.arguments.get(argument).map_or(default, String::as_str);
+            let is_base = argument.ends_with("_IMAGE") && text.contains(&format!("${{{argument}}}"));
+            (is_base && Reference::parse(image).own_name().is_none())
+                .then(|| (argument.to_owned(), BaseSource::all(image, mirrors)))
+        };
+        BuildNeeds { bases: text.lines().filter_map(base).collect(), ..self.resources() }
+    }
+
     /// Whether it is made from Debian testing, and so is built only on request.
     #[must_use]
     pub fn is_preview(&self) -> bool {
@@ -294,6 +324,18 @@ mod tests {
             assert_eq!(own.count(), recipe.parents().len(), "{}", recipe.name);
             let options = recipe.options(&ImageBuild::default());
             assert_eq!(extends_own_image(options.arguments.values()), !recipe.parents().is_empty());
+        }
+    }
+
+    #[test]
+    fn a_build_needs_only_the_base_images_that_it_uses() {
+        let arguments = [("GO_IMAGE".to_owned(), "r.example/go:1".to_owned())].into();
+        let given = ImageBuild { arguments, ..ImageBuild::default() };
+        for (name, base) in
+            [("postgres", "debian:12-slim"), ("postgres-17", "debian:13-slim"), ("etcd", "r.example/go:1")]
+        {
+            let bases = named(name).unwrap().needs(&given, &BTreeMap::new()).bases;
+            assert_eq!(bases.into_values().flatten().map(|it| it.image).collect::<Vec<_>>(), [base]);
         }
     }
 

@@ -1,5 +1,7 @@
 # image: muster/etcd:3.6.16
 # Static etcd, etcdctl and etcdutl, built from the Go modules pinned in go.sum. The image has no shell.
+# memory-mib: 768
+# disk-mib: 2560
 ARG GO_IMAGE=golang:1.26
 
 FROM ${GO_IMAGE} AS build

@@ -3,6 +3,8 @@
 # The MinIO server at the last commit of its archived repository with the changes in fixes/, and `member`, the entrypoint of
 # every image of kind `s3`. The variant is the same build, for specs that name the tag of Muster 0.1 and 0.2.
 # Both are static; the image has no shell. MinIO servers compare checksums, so all hosts need the same build.
+# memory-mib: 1536
+# disk-mib: 4096
 ARG GO_IMAGE=golang:1.26
 
 FROM ${GO_IMAGE} AS dependencies
@@ -38,11 +40,11 @@ RUN set -eu; \
     for file in /src/fixes/*.go; do cp "$file" "cmd/muster-${file##*/}"; done; \
     mkdir -p /out/usr/share/doc/minio; \
     cp -r LICENSE NOTICE CREDITS /src/fixes /out/usr/share/doc/minio/
-# Go's index of the module does not list the added files.
+# Go's index of the module does not list the added files. MinIO's package `cmd` is so large that it is compiled alone.
 RUN set -eu; \
-    export GODEBUG=goindex=0; \
+    export GODEBUG=goindex=0 GOMEMLIMIT=1100MiB; \
     cmd=github.com/minio/minio/cmd commit=7aac2a2c5b7c; \
-    go build -tags kqueue -gcflags all=-dwarf=false -o /out/usr/local/bin/ -ldflags "-s -w \
+    go build -p 1 -tags kqueue -gcflags all=-dwarf=false -o /out/usr/local/bin/ -ldflags "-s -w \
       -X $cmd.Version=2026-02-12T20:18:48Z -X $cmd.ReleaseTag=DEVELOPMENT.2026-02-12T20-18-48Z \
       -X $cmd.CopyrightYear=2026 -X $cmd.CommitID=$commit -X $cmd.ShortCommitID=$commit" \
       github.com/minio/minio ./member

@@ -15,7 +15,6 @@ use muster_model::ids::MemberId;
 use muster_model::image::pin::{ImageConfig, ImageProblem, ProblemCode, RegistryLogin};
 use muster_model::image::query::{LocalImage, Manifest};
 use muster_model::image::reference::{DOCKER_HUB, Reference};
-use muster_proto::agents::ImageBuild;
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::io::ReaderStream;
 
@@ -33,6 +32,25 @@ const STALLED: Duration = Duration::from_secs(300);
 const BUILD_STALLED: Duration = Duration::from_secs(3600);
 /// Characters of Docker's message that are passed on.
 const DETAIL_MAX: usize = 200;
+/// The CPU weight of a build's steps. A member has 1024.
+const BUILD_CPU_SHARES: i32 = 64;
+/// A build gets one core for this much memory, and at least two. Go runs one compiler for each core of its quota.
+const BUILD_BYTES_PER_CORE: i32 = 384 << 20;
+const CPU_PERIOD_US: i32 = 100_000;
+
+/// How to build one image.
+pub struct BuildOrder<'a> {
+    /// The name of the result.
+    pub tag: &'a str,
+    /// Build arguments.
+    pub arguments: HashMap<String, String>,
+    /// Ignore cached layers.
+    pub no_cache: bool,
+    /// Have Docker update the base images.
+    pub pull: bool,
+    /// The memory limit of each step.
+    pub memory_mib: u32,
+}
 
 impl DockerEngine {
     /// Fingerprint, architecture and age of an image.
@@ -99,7 +117,7 @@ impl DockerEngine {
         })
     }
 
-    /// Pulls a manifest by digest, and reports the percentage that is downloaded.
+    /// Pulls a manifest by digest or tag, and reports the percentage that is downloaded.
     ///
     /// # Errors
     /// Why it is not here.
@@ -143,26 +161,38 @@ impl DockerEngine {
         file.flush().await.map_err(unwritten)
     }
 
-    /// Builds `tag` from a context archive, and reports the output line by line.
+    /// Whether an image exists and has neither a tag nor a registry's digest.
+    pub async fn is_nameless(&self, id: &str) -> bool {
+        let Ok(client) = self.client().await else { return false };
+        let image = within(READ, client.inspect_image(id)).await;
+        image.is_ok_and(|image| image.repo_tags.iter().chain(&image.repo_digests).all(Vec::is_empty))
+    }
+
+    /// Builds an image from a context archive, and reports the output line by line.
     ///
     /// # Errors
     /// A step failed, or Docker does not respond.
     pub async fn build(
         &self,
         context: &Path,
-        tag: &str,
-        build: &ImageBuild,
+        order: BuildOrder<'_>,
         mut output: impl FnMut(&str),
     ) -> Result<(), EngineError> {
         let file =
             tokio::fs::File::open(context).await.map_err(|error| EngineError::Refused(error.to_string()))?;
+        // The client's field has 32 bits, so no build gets more than 2 GiB.
+        let memory = Some(i32::try_from(u64::from(order.memory_mib) << 20).unwrap_or(i32::MAX));
         let options = BuildImageOptions {
             dockerfile: "Dockerfile".to_owned(),
-            t: Some(tag.to_owned()),
-            buildargs: Some(build.arguments.clone()),
-            nocache: build.no_cache,
-            pull: (build.no_cache && !muster_model::image::extends_own_image(build.arguments.values()))
-                .then(|| "true".to_owned()),
+            t: Some(order.tag.to_owned()),
+            buildargs: Some(order.arguments),
+            nocache: order.no_cache,
+            pull: order.pull.then(|| "true".to_owned()),
+            memory,
+            memswap: memory,
+            cpuperiod: Some(CPU_PERIOD_US),
+            cpuquota: memory.map(|bytes| (bytes / BUILD_BYTES_PER_CORE).max(2) * CPU_PERIOD_US),
+            cpushares: Some(BUILD_CPU_SHARES),
             rm: true,
             forcerm: true,
             // The default bridge may be disabled, or closed by the host's firewall.

@@ -241,7 +241,12 @@ fn four_commands(platform: &Platform) -> Result<Value> {
     let is_adapted = ["platform: shop", "subnet: 10.211.0.0/16", "dbnet: { subnet: 10.212.10.0/24 }"];
     ensure!(is_adapted.iter().all(|line| spec.contains(line)), "muster init wrote {spec}");
     fs::write(operator.home.join("platform.yaml"), spec)?;
-    let builder = Builder::start(testbed.config())?;
+    // `apply_s` is what a new user sees only if the builder has no cached layers.
+    let (mut config, cold) = (testbed.config().clone(), testbed.config().dir.join("cold-cache"));
+    if std::env::var_os("MUSTER_COLD_BUILD").is_some() {
+        config.cache_dir = fresh(&cold)?;
+    }
+    let builder = Builder::start(&config)?;
     operator.environment.extend(builder.environment().iter().cloned());
     let start = Instant::now();
     step("muster apply", || operator.run("--yes apply platform.yaml"))?;
@@ -259,6 +264,8 @@ fn four_commands(platform: &Platform) -> Result<Value> {
     operator.run("plan platform.yaml")?;
     let steps = operator.run("-o json upgrade --ssh")?;
     ensure!(steps.trim() == "[]", "a new platform needs an upgrade: {steps}");
+    drop(builder);
+    fresh(&cold)?;
     Ok(json!({ "apply_s": apply_s, "rto_ms": report["rto_ms"] }))
 }
 
