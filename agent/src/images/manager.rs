@@ -159,7 +159,7 @@ impl ImageManager {
         let archive = line.fetch(offer, &spool).await?;
         line.say(&offer.sha256, PushState::Loading, "").await.ok();
         let taken = match &offer.build {
-            Some(build) => receive::build(&self.contents, &archive, (offer, build), line).await,
+            Some(build) => super::build::run(&self.contents.docker, &archive, (offer, build), line).await,
             None => self.load(offer, &archive, &store.directory).await,
         };
         spool.remove(&offer.sha256);

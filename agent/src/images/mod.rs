@@ -1,6 +1,7 @@
 //! The platform's images on this host: pulled, pushed, copied from another host or built, and removed once nothing has needed
 //! them for a while.
 
+mod build;
 mod fetch;
 mod free_space;
 mod manager;

@@ -63,6 +63,7 @@ impl Queries {
             ImageQuery::Inventory { names } => {
                 json(&contents.inventory(&self.shared.acting_platform(), &names).await.map_err(text)?)
             }
+            ImageQuery::FreeMemory => json(&super::build::available_mib()?),
             ImageQuery::Resolve { repository, tag, login } => {
                 json(&contents.docker.resolve_tag(&repository, &tag, login.as_ref()).await)
             }

@@ -1,25 +1,16 @@
-//! Archives other than an operator's push: a copy from another host, and a build context.
+//! Checks and tags an image that was copied from another host.
 
-use std::collections::VecDeque;
 use std::io::Read as _;
 use std::path::Path;
-use std::time::Duration;
 
-use muster_model::image::PushState;
-use muster_proto::agents::{ImageBuild, ImageOffer};
+use muster_proto::agents::ImageOffer;
 use serde_json::Value;
-use tokio::sync::watch;
 
-use super::fetch::{FetchError, Line};
 use crate::container::image_contents::Contents;
 use crate::container::runtime::images::ImageEngine as _;
 
 /// Largest table of contents in an archive, in bytes.
 const TABLE_MAX: u64 = 1 << 20;
-/// Between two progress reports of a build.
-const REPORT: Duration = Duration::from_secs(2);
-/// Lines of a failed build's output that are passed on.
-const LAST_LINES: usize = 3;
 
 /// Gives the copied image those of its tags that are free; false if the image is not here.
 pub(super) async fn tag_copy(
@@ -68,55 +59,6 @@ fn has_names(file: &str, value: &Value) -> bool {
         }),
         _ => false,
     }
-}
-
-/// Builds an image and reports each step to the leader.
-pub(super) async fn build(
-    contents: &Contents,
-    context: &Path,
-    (offer, build): (&ImageOffer, &ImageBuild),
-    line: &mut Line,
-) -> Result<(), FetchError> {
-    let (latest, watched) = watch::channel(String::new());
-    let mut last = VecDeque::new();
-    let output = |text: &str| {
-        let text: String = text.trim().chars().take(95).collect();
-        if text.is_empty() {
-            return;
-        }
-        latest.send_replace(text.clone());
-        last.push_back(text);
-        if last.len() > LAST_LINES {
-            last.pop_front();
-        }
-    };
-    let report = async {
-        loop {
-            tokio::time::sleep(REPORT).await;
-            let text = watched.borrow().clone();
-            line.say(&offer.sha256, PushState::Loading, &text).await.ok();
-        }
-    };
-    let tag = offer.names.first().map_or("", String::as_str);
-    let built = tokio::select! {
-        built = Box::pin(contents.docker.build(context, tag, build, output)) => built,
-        never = report => never,
-    };
-    built.map_err(|error| {
-        FetchError::Failed(format!("{}; {}", Vec::from(last).join("; "), abridged(&error.to_string())))
-    })
-}
-
-/// Docker's message can quote a long command. Its end has the cause or the exit code.
-fn abridged(text: &str) -> String {
-    if text.len() <= 200 {
-        return text.to_owned();
-    }
-    format!(
-        "{} ... {}",
-        &text[..text.floor_char_boundary(60)],
-        &text[text.floor_char_boundary(text.len() - 130)..]
-    )
 }
 
 #[cfg(test)]

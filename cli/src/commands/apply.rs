@@ -45,14 +45,17 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
     if !plan.changes.is_empty() && args.at.is_none() {
         confirm(console, app.globals.yes, Care::Disruptive, "Apply this plan?", "pass --at INDEX or --yes")?;
     }
-    if !args.no_build {
+    let deferred = if args.no_build {
+        build::Deferred::default()
+    } else {
         let build = build::for_apply(&client, console, &images);
-        trace.step("build images", build).await.context("nothing was applied")?;
-    }
+        trace.step("build images", build).await.context("nothing was applied")?
+    };
     let before = Before::read(&client).await?;
     // What was shown is what is applied: a change in between is refused, also without --at.
     let (applied, mut plan) =
         apply(app, &client, &file, args.at.unwrap_or(plan.index), &images, &trace).await?;
+    deferred.build(&client, console).await;
     plan.changes.extend(images.changes);
     let reached = if args.detach {
         Ok(None)

@@ -1,5 +1,6 @@
 //! Images on hosts, and on their way there.
 
+pub mod build;
 pub mod pin;
 pub mod query;
 pub mod reference;
@@ -130,6 +131,9 @@ pub struct HostImagesView {
     pub host: Name,
     /// Absent = its agent is not connected, or has not said yet.
     pub images: Option<Vec<HeldImage>>,
+    /// Its available memory, by which a host is chosen for a build. Absent if its agent did not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub free_memory_mib: Option<u32>,
 }
 
 /// A digest in lower-case hex: 64 digits.

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use futures::stream::{FuturesOrdered, StreamExt as _};
 use muster_core::images::{Origin, Survey, honours_pins, sources};
-use muster_core::state::State;
+use muster_core::state::{State, login_secret};
 use muster_model::ids::HostId;
+use muster_model::image::build::BuildNeeds;
 use muster_model::image::pin::{Content, ImageProblem, ProblemCode, PullSource};
 use muster_model::image::query::{ImageQuery, Inventory, Manifest};
 use muster_model::image::reference::Reference;
 use muster_model::image::{is_digest, is_image_name};
 use muster_model::spec::ImageSettings;
-use muster_proto::agents::{ImageRequest, to_agent};
+use muster_proto::agents::{ImageBuild, ImageRequest, to_agent};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
@@ -150,6 +151,29 @@ fn query(parts: &Parts, state: &State, source: PullSource, tag: &str) -> (String
     let login = secret.and_then(|secret| serde_json::from_slice(secret.expose()).ok());
     let registry = Reference::parse(&source.repository).host().to_owned();
     (registry, ImageQuery::Resolve { repository: source.repository, tag: tag.to_owned(), login })
+}
+
+/// Gives each source of a build's base images the stored login of its own registry.
+///
+/// # Errors
+/// The build's needs are invalid.
+pub fn add_logins(parts: &Parts, state: &State, build: &mut ImageBuild) -> Result<(), String> {
+    let Some(mut needs) = BuildNeeds::parse(&build.needs)? else { return Ok(()) };
+    for source in needs.bases.values_mut().flatten() {
+        let secret = parts.authority.open(state, &login_secret(Reference::parse(&source.image).host())).ok();
+        source.login = secret.and_then(|secret| serde_json::from_slice(secret.expose()).ok());
+    }
+    build.needs = json(&needs);
+    Ok(())
+}
+
+/// The available memory in MiB of the hosts that respond within a second.
+pub async fn free_memory(parts: &Parts, state: &State) -> BTreeMap<HostId, u32> {
+    let asked = capable_hosts(parts, state).into_iter().map(|host| async move {
+        let mib: u32 = ask(parts, &host, &ImageQuery::FreeMemory, Duration::from_secs(1)).await.ok()?;
+        Some((host, mib))
+    });
+    futures::future::join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// Queries mirrors and registry at once, so that one that hangs costs one timeout, and takes the first in order that has the tag.

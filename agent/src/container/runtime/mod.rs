@@ -3,7 +3,7 @@
 pub mod docker;
 mod docker_archive;
 mod docker_body;
-mod docker_content;
+pub mod docker_content;
 mod docker_errors;
 pub mod docker_facts;
 mod docker_images;

@@ -17,6 +17,8 @@ pub enum ImageQuery {
         /// The image names of interest.
         names: Vec<String>,
     },
+    /// The available memory in MiB: `u32`. Agents of Muster 0.2 respond with an error.
+    FreeMemory,
     /// What a tag stands for in a registry: `Result<`[`Manifest`]`, `[`ImageProblem`]`>`.
     Resolve {
         /// Registry and path.

@@ -17,6 +17,7 @@ use tonic::{Code, Response, Status};
 
 use super::{Controls, audited, host_of, view};
 use crate::cluster::group;
+use crate::leader::image_queries::{add_logins, free_memory};
 use crate::leader::pushes::{Order, Purpose};
 use crate::rpc::errors;
 use crate::rpc::intake::Intake;
@@ -39,7 +40,10 @@ impl Controls {
     ) -> Result<Response<pb::ImageUpload>, Status> {
         self.must_lead()?;
         let state = self.read().await?;
-        let order = judged(&state, request)?;
+        let mut order = judged(&state, request)?;
+        if let Purpose::Build(build) = &mut order.purpose {
+            add_logins(&self.parts, &state, build).map_err(Status::invalid_argument)?;
+        }
         let (sha256, size) = (order.sha256.clone(), order.size);
         let have = self.have(&sha256, size).await?;
         let names = audited(&order.names.join(", "));
@@ -100,9 +104,11 @@ impl Controls {
     pub(super) async fn images_on_hosts(&self) -> Result<Response<pb::View>, Status> {
         self.must_lead()?;
         let state = self.read().await?;
+        let free = free_memory(&self.parts, &state).await;
         let sessions = self.parts.sessions.views();
         let of_host = |(id, host): (&HostId, &muster_core::state::Host)| HostImagesView {
             host: host.name.clone(),
+            free_memory_mib: free.get(id).copied(),
             images: sessions.get(id).and_then(|session| session.report.as_ref()?.images.clone()),
         };
         let mut all: Vec<HostImagesView> = state.hosts.iter().map(of_host).collect();
@@ -139,9 +145,9 @@ fn judged(state: &State, request: pb::BeginImageRequest) -> Result<Order, Status
         refuse_unfit(host, &request)?;
     }
     let purpose = match request.build {
-        Some(pb::ImageBuild { arguments, no_cache }) => {
+        Some(pb::ImageBuild { arguments, no_cache, needs }) => {
             check_build_arguments(&arguments).map_err(Status::invalid_argument)?;
-            Purpose::Build(ImageBuild { arguments, no_cache })
+            Purpose::Build(ImageBuild { arguments, no_cache, needs })
         }
         None => Purpose::Push,
     };

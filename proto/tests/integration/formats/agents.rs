@@ -125,7 +125,11 @@ fn images() -> Vec<Example> {
 
 /// Image pins, copies between hosts and builds.
 pub fn second() -> Vec<Example> {
-    let build = ImageBuild { arguments: HashMap::from([("GOPROXY".into(), "off".into())]), no_cache: true };
+    let build = ImageBuild {
+        arguments: HashMap::from([("GOPROXY".into(), "off".into())]),
+        no_cache: true,
+        ..ImageBuild::default()
+    };
     let offer = ImageOffer { fingerprint: "sha256:0123".into(), build: Some(build), ..ImageOffer::default() };
     let request = ImageRequest { request: 11, query: "{\"upload\":{\"sha256\":\"89ab\"}}".into() };
     vec![

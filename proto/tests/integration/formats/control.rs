@@ -162,7 +162,11 @@ fn images() -> Vec<Example> {
 pub fn second() -> Vec<Example> {
     let caller = || Some(Caller { client: "c1".into(), serial: 2 });
     let registry = || "registry.example:5000".to_owned();
-    let build = ImageBuild { arguments: [("GOPROXY".into(), "off".into())].into(), no_cache: true };
+    let build = ImageBuild {
+        arguments: [("GOPROXY".into(), "off".into())].into(),
+        no_cache: true,
+        ..ImageBuild::default()
+    };
     let spec = SpecRequest { caller: caller(), yaml: "muster: 1\n".into(), at: 9, catalog: "{}".into() };
     vec![
         Example::of(BeginImageRequest {

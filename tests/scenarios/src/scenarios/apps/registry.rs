@@ -201,14 +201,29 @@ pub fn host_build(platform: &Platform) -> Result<Value> {
     };
     hosts.iter().try_for_each(remove)?;
     let mut mirror = std::process::Command::new(platform.testbed.config().bin_dir.join("testbed"));
-    ensure!(mirror.args(["hub-mirror", "debian:13-slim"]).status()?.success(), "no Docker Hub mirror");
+    ensure!(mirror.args(["hub-mirror"]).status()?.success(), "no Docker Hub mirror");
     let failed = platform.cli.output(&["image", "build", "busybox", "--host", first.name()])?;
     let said = String::from_utf8_lossy(&failed.stderr);
     ensure!(
         failed.status.code() == Some(1) && said.contains("build needs"),
         "a build without its base: {said}"
     );
-    platform.cli.run(&["image", "build", "writer", "--host", first.name()])?;
+    let registry = platform.testbed.registry(5001, Some(("ci", PASSWORD)))?;
+    let builder = muster_testbed::Builder::start(platform.testbed.config())?;
+    let base = registry.push(|words| builder.docker_command(words), "debian:13-slim", "bases/debian:13")?;
+    let argument = format!("WRITER_BASE_IMAGE={base}");
+    let build = ["image", "build", "writer", "--host", first.name(), "--build-arg", &argument];
+    let said = String::from_utf8(platform.cli.output(&build)?.stderr)?;
+    ensure!(said.contains("muster registry login"), "a base image behind a login: {said}");
+    log_in(platform, &registry)?;
+    let stages = || first.docker(&["images", "--quiet", "--filter", "dangling=true"], SOON);
+    let before = stages()?;
+    platform.cli.run(&build)?;
+    ensure!(stages()?.lines().all(|id| before.contains(id)), "a build stage was left behind");
+    ensure!(first.docker(&["inspect", &base], SOON).is_err(), "the base image was left behind");
+    password_is_hidden(platform, &hosts)?;
+    platform.cli.run(&["registry", "logout", &registry.address()])?;
+    registry.stop()?;
     everywhere()?;
     last.unit_stop("muster-agent")?;
     remove(last)?;
