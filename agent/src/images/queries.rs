@@ -66,6 +66,7 @@ impl Queries {
             ImageQuery::Layers { fingerprint, layers } => {
                 json(&super::layers::count(contents, &fingerprint, &layers).await.map_err(text)?)
             }
+            ImageQuery::FreeMemory => json(&super::build::available_mib()?),
             ImageQuery::Resolve { repository, tag, login } => {
                 json(&contents.docker.resolve_tag(&repository, &tag, login.as_ref()).await)
             }

@@ -75,7 +75,7 @@ pub async fn build(
         None => None,
     };
     console.note(format!("Building {app}"));
-    docker::run(console, app.as_str(), &arguments, None, "nothing was deployed").await?;
+    docker::run(console, app.as_str(), &arguments, None, |_| "nothing was deployed").await?;
     // Another build may have moved the tag. But with the containerd store, some builders report an ID that Docker does not know.
     let id = match existing(std::fs::read_to_string(id_path)?.trim()).await {
         Ok(built) => built.id,

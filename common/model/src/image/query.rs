@@ -24,6 +24,8 @@ pub enum ImageQuery {
         /// Digests of its uncompressed layers.
         layers: Vec<String>,
     },
+    /// The available memory in MiB: `u32`. Agents of Muster 0.2 respond with an error.
+    FreeMemory,
     /// What a tag stands for in a registry: `Result<`[`Manifest`]`, `[`ImageProblem`]`>`.
     Resolve {
         /// Registry and path.

@@ -2,6 +2,7 @@
 //! that ever landed, and lose nothing of it.
 
 mod agents;
+mod builds;
 mod control;
 mod deploys;
 mod example;
@@ -37,9 +38,10 @@ struct Landed {
 
 /// Examples for each format of each package, the first format first. A later one has only messages with what is new;
 /// in those of earlier formats a new field has its default.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 6] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 7] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
+        ("builds", vec![builds::first()]),
         ("control", vec![control::first(), control::second(), control::third()]),
         ("deploys", vec![deploys::first()]),
         ("identity", vec![identity::first(), identity::second()]),
