@@ -11,6 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::Name;
 
+/// The registry in the names of the images that `muster deploy` builds. They exist only on the hosts, and are never looked up
+/// or pulled.
+pub const DEPLOY_REGISTRY: &str = "deploy.invalid";
+
 /// Largest archive in bytes.
 pub const IMAGE_MAX: u64 = 16 << 30;
 /// Bytes of one part of it on the wire.

@@ -49,6 +49,12 @@ impl<'a> Reference<'a> {
         self.path.strip_prefix(OWN_NAMESPACE).filter(|_| self.host() == DOCKER_HUB)
     }
 
+    /// Whether it is in [`super::DEPLOY_REGISTRY`].
+    #[must_use]
+    pub fn is_deployed(&self) -> bool {
+        self.registry == Some(super::DEPLOY_REGISTRY)
+    }
+
     /// Registry and full path, such as `docker.io/library/nginx`.
     #[must_use]
     pub fn repository(&self) -> String {

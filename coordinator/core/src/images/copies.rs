@@ -63,7 +63,7 @@ pub fn copies(state: &State, survey: &Survey) -> Vec<CopyOrder> {
         order.to.insert(host.clone());
         order.tags.extend(content.local_tag(&image));
         let name = Reference::parse(&image);
-        if name.own_name().is_some() && name.suffix.is_none() {
+        if (name.own_name().is_some() || name.is_deployed()) && name.suffix.is_none() {
             order.tags.insert(image);
         }
     }

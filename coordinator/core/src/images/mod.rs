@@ -24,6 +24,9 @@ use crate::state::{Member, Rendering, State, login_secret};
 #[must_use]
 pub fn sources(state: &State, settings: &ImageSettings, repository: &str) -> Vec<PullSource> {
     let name = Reference::parse(repository);
+    if name.is_deployed() {
+        return Vec::new();
+    }
     let of_registry = settings.mirrors.iter().filter(|(host, _)| canonical_registry(host) == name.host());
     let mirrors =
         of_registry.flat_map(|(_, mirrors)| mirrors).map(|mirror| format!("{mirror}/{}", name.path));

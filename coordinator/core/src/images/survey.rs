@@ -76,6 +76,9 @@ impl Survey {
     pub fn origin(&self, settings: &ImageSettings, image: &str, pinned: Option<&Content>) -> Origin {
         let name = Reference::parse(image);
         let missing = |code| Origin::Missing(ImageProblem::local(code));
+        if name.is_deployed() {
+            return self.named(image).map_or_else(|| missing(ProblemCode::NotPushed), Origin::Known);
+        }
         let repository = match (name.own_name(), &settings.registry) {
             (None, _) => Some(name.repository()),
             (Some(own), Some(registry)) => Some(format!("{registry}/{own}")),

@@ -243,6 +243,26 @@ fn docker_hub_is_never_asked_for_own_or_pushed_images() {
 }
 
 #[test]
+fn a_deployed_image_comes_only_from_the_hosts() {
+    let (image, settings) = ("deploy.invalid/web:0123456789ab", ImageSettings::default());
+    let mut world = World::new(3);
+    upgrade(&mut world, 3);
+    let deployed = spec(json!({ "web": { "kind": "app", "image": image, "replicas": 3 } }));
+    world.must(apply_pinned(deployed, "web", image, local('a')));
+    world.run_until("ready", |state| state.members.len() == 3 && all_ready(state));
+    let hosts = survey(&world.state, image, &[(Some('a'), None), (None, None)]);
+    assert_eq!(hosts.origin(&settings, image, None), Origin::Known(local('a')));
+    for absent in ["deploy.invalid/web:1", &format!("deploy.invalid/web@{}", id('a'))] {
+        assert_eq!(
+            hosts.origin(&settings, absent, None),
+            Origin::Missing(ImageProblem::local(ProblemCode::NotPushed))
+        );
+    }
+    assert!(sources(&world.state, &settings, "deploy.invalid/web").is_empty());
+    assert!(copies(&world.state, &hosts)[0].tags.contains(image));
+}
+
+#[test]
 fn the_latest_push_decides_where_hosts_differ() {
     let mut survey =
         survey(&State::default(), APP, &[(Some('b'), None), (Some('a'), None), (Some('b'), None)]);
