@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use muster_model::image::HeldImage;
-use muster_model::image::pin::PINNED_PREFIX;
+use muster_model::image::pin::{PINNED_PREFIX, tag_digits};
+use muster_model::image::reference::Reference;
 use muster_model::plan::{HostPlan, TaskKind};
 use muster_model::time::{Millis, Timestamp};
 use muster_runtime::state_dir::{self, PRIVATE, StateError};
@@ -16,6 +17,12 @@ use crate::container::runtime::images::EngineImage;
 const FORMAT: u32 = 1;
 /// Names that are remembered; images beyond them are not ours to remove.
 const KNOWN_MAX: usize = 1_000;
+/// Unused images that are kept of each repository.
+const SPARE: usize = 5;
+/// How long a pushed image waits for its first use before it can be removed early.
+const AWAITED: Millis = Millis::seconds(3_600);
+/// How long an image must be unused before it can be removed early: two of the leader's lists.
+const SETTLED: Millis = Millis::seconds(20);
 
 /// What a slot runs, and ran before.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +41,48 @@ pub struct ImageIndex {
     /// By name: when an operator last pushed or built it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pushes: BTreeMap<String, Timestamp>,
+    /// The names that the host plan or the platform needs now.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    wanted: BTreeSet<String>,
+    /// By Docker's id: the name under which it was pushed, and when it last had that name. The next push can take the name away.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pushed_ids: BTreeMap<String, (String, Timestamp)>,
+}
+
+/// What decides how long unused images stay.
+#[derive(Debug, Clone, Copy)]
+pub struct Retention {
+    /// The period after which an unused image is removed.
+    pub grace: Millis,
+    /// The disk is short of bytes or inodes.
+    pub pressure: bool,
+    /// An operation is open. Its later steps may need one of Muster's own images that no member has yet.
+    pub operating: bool,
+}
+
+/// An image of the platform that nothing needs.
+struct Unused<'a> {
+    image: &'a EngineImage,
+    /// The names that say which repositories it belongs to.
+    names: Vec<Reference<'a>>,
+    /// When it was last needed or pushed.
+    last: Timestamp,
+    pushed: Option<Timestamp>,
+}
+
+impl Unused<'_> {
+    /// `is_spare`: it is among the [`SPARE`] newest of a repository.
+    fn is_due(&self, is_spare: bool, retention: Retention, now: Timestamp) -> bool {
+        if retention.operating && self.names.iter().any(|name| name.own_name().is_some()) {
+            return false;
+        }
+        let (age, is_deployed) = (now.since(self.last), self.names.iter().any(Reference::is_deployed));
+        // No registry can return a deployed image for a rollback.
+        let is_expired = age >= retention.grace && !(is_deployed && is_spare);
+        // The builds of one service supersede each other; the tags of another repository may be applied together.
+        let is_awaited = self.pushed == Some(self.last) && age < AWAITED && (is_spare || !is_deployed);
+        is_expired || (retention.pressure || !is_spare) && age >= SETTLED && !is_awaited
+    }
 }
 
 /// An image that may go.
@@ -74,11 +123,14 @@ impl ImageIndex {
     /// Whether it must be written: how long ago something was needed counts only once it is no longer.
     #[must_use]
     pub fn changed_since(&self, before: &Self) -> bool {
-        self.slots != before.slots || !self.known.keys().eq(before.known.keys())
+        self.slots != before.slots
+            || self.wanted != before.wanted
+            || !self.pushed_ids.keys().eq(before.pushed_ids.keys())
+            || !self.known.keys().eq(before.known.keys())
     }
 
-    /// Takes in what the plan needs now.
-    pub fn see(&mut self, plan: &HostPlan, now: Timestamp) {
+    /// Takes in what the plan needs now, and what the platform needs `elsewhere`. The latter makes no image ours.
+    pub fn see(&mut self, plan: &HostPlan, elsewhere: &[String], now: Timestamp) {
         let names = plan.members.iter().map(|m| (m.slot.to_string(), listed(&m.rendered.image)));
         let pinned = plan
             .members
@@ -94,15 +146,30 @@ impl ImageIndex {
             }
         }
         let mut needed: Vec<String> = self.needed().into_iter().cloned().collect();
-        needed.extend(plan.members.iter().filter_map(|member| member.images.next.as_ref()?.local_tag()));
+        for planned in plan.images() {
+            needed.extend(planned.local_tag().into_iter().chain([listed(&planned.image)]));
+        }
         for task in &plan.tasks {
             if let TaskKind::OneShot { image: Some(image), .. } = &task.what {
                 needed.push(listed(image));
             }
         }
-        for name in needed {
-            self.note(name, now);
+        for name in &needed {
+            self.note(name.clone(), now);
         }
+        self.wanted = needed.into_iter().chain(elsewhere.iter().map(|name| listed(name))).collect();
+        for name in &self.wanted {
+            if let Some(last) = self.known.get_mut(name) {
+                *last = now;
+            }
+        }
+    }
+
+    /// Whether a needed revision is pinned to this fingerprint.
+    #[must_use]
+    pub fn is_pinned(&self, fingerprint: &str) -> bool {
+        let digits = tag_digits(fingerprint);
+        self.wanted.iter().any(|name| name.starts_with(PINNED_PREFIX) && name.ends_with(&digits))
     }
 
     /// An image was pushed here.
@@ -124,15 +191,6 @@ impl ImageIndex {
         }
     }
 
-    /// The platform needs these, if not here: a member may come. Which of them are ours does not change by it.
-    pub fn needed_elsewhere(&mut self, names: &[String], now: Timestamp) {
-        for name in names {
-            if let Some(last) = self.known.get_mut(&listed(name)) {
-                *last = now;
-            }
-        }
-    }
-
     fn note(&mut self, name: String, now: Timestamp) {
         if self.known.len() < KNOWN_MAX || self.known.contains_key(&name) {
             self.known.insert(name, now);
@@ -144,41 +202,70 @@ impl ImageIndex {
         self.slots.values().flat_map(|slotted| std::iter::once(&slotted.now).chain(&slotted.before)).collect()
     }
 
-    /// Images of ours that no slot here needs, and has not for `grace`, and that nothing is made of. An image that has a
-    /// name besides which is not ours is somebody else's too.
+    /// The images to remove, least recently used first. `in_use` has the ids of images that must stay.
     #[must_use]
     pub fn idle(
         &self,
         images: &[EngineImage],
         in_use: &BTreeSet<String>,
-        grace: Millis,
+        retention: Retention,
         now: Timestamp,
     ) -> Vec<Idle> {
-        let needed = self.needed();
-        let may_go = |name: &String| {
-            !needed.contains(name) && self.known.get(name).is_some_and(|last| now.since(*last) >= grace)
-        };
-        // Whoever builds on an image of ours takes its label over: beside tags it says nothing unless a plan meant it.
-        let label_goes = |image: &EngineImage| match &image.label {
-            Some(label) if self.known.contains_key(label) => may_go(label),
-            _ => !image.tags.is_empty(),
-        };
-        let goes = |image: &&EngineImage| {
-            label_goes(image) && image.tags.iter().all(may_go) && !in_use.contains(&image.id)
-        };
+        let free = images.iter().filter(|image| !in_use.contains(&image.id));
+        let mut unused: Vec<Unused<'_>> = free.filter_map(|image| self.unused(image)).collect();
+        unused.sort_by_key(|one| std::cmp::Reverse((one.last, one.pushed, &one.image.id)));
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        unused.retain(|one| {
+            let mut is_spare = false;
+            for repository in one.names.iter().map(Reference::repository).collect::<BTreeSet<_>>() {
+                let count = counts.entry(repository).or_default();
+                *count += 1;
+                is_spare |= *count <= SPARE;
+            }
+            one.is_due(is_spare, retention, now)
+        });
         let idle = |image: &EngineImage| Idle {
             names: if image.tags.is_empty() { vec![image.id.clone()] } else { image.tags.clone() },
             digests: image.digests.clone(),
             bytes: image.bytes,
         };
-        images.iter().filter(goes).map(idle).collect()
+        unused.iter().rev().map(|one| idle(one.image)).collect()
     }
 
-    /// Forgets names that are neither needed nor here.
-    pub fn forget_gone(&mut self, images: &[EngineImage]) {
+    /// Absent if the image is needed, or has a tag that is not ours.
+    fn unused<'a>(&'a self, image: &'a EngineImage) -> Option<Unused<'a>> {
+        // Labels are inherited, so one counts only if a plan named it.
+        let label = image.label.iter().filter(|label| self.known.contains_key(*label));
+        let own: Vec<&String> = image.tags.iter().chain(label).collect();
+        if own.iter().any(|name| self.wanted.contains(*name) || !self.known.contains_key(*name)) {
+            return None;
+        }
+        let latest = |times: &BTreeMap<String, Timestamp>| {
+            own.iter().filter_map(|name| times.get(*name).copied()).max()
+        };
+        let former = self.pushed_ids.get(&image.id);
+        let last = latest(&self.known).or_else(|| former.map(|(_, at)| *at))?;
+        let all = own.iter().copied().chain(&image.digests).chain(former.map(|(name, _)| name));
+        let (pinned, named): (Vec<_>, Vec<_>) =
+            all.map(String::as_str).partition(|name| name.starts_with(PINNED_PREFIX));
+        let names = if named.is_empty() { pinned } else { named };
+        let names = names.into_iter().map(Reference::parse).collect();
+        Some(Unused { image, names, last, pushed: latest(&self.pushes) })
+    }
+
+    /// Records what Docker has, and forgets names that are neither needed nor here.
+    pub fn sync(&mut self, images: &[EngineImage], now: Timestamp) {
+        self.pushed_ids.retain(|id, _| images.iter().any(|image| image.id == *id));
+        for (image, tag) in images.iter().flat_map(|image| image.tags.iter().map(move |tag| (image, tag))) {
+            if self.pushes.contains_key(tag) {
+                self.pushed_ids.insert(image.id.clone(), (tag.clone(), now));
+            } else if tag.starts_with(PINNED_PREFIX) && !self.known.contains_key(tag) {
+                // Its plan came and went during a long build or load.
+                self.note(tag.clone(), now);
+            }
+        }
         let here: BTreeSet<&String> = images.iter().flat_map(EngineImage::names).collect();
-        let needed: BTreeSet<String> = self.needed().into_iter().cloned().collect();
-        self.known.retain(|name, _| here.contains(name) || needed.contains(name));
+        self.known.retain(|name, _| here.contains(name) || self.wanted.contains(name));
         self.pushes.retain(|name, _| self.known.contains_key(name));
     }
 

@@ -3,7 +3,9 @@
 use super::*;
 use crate::fixtures;
 
-const GRACE: Millis = Millis::seconds(60);
+const GRACE: Retention = Retention { grace: Millis::seconds(60), pressure: false, operating: false };
+const DAY: Retention = Retention { grace: Millis::seconds(86_400), ..GRACE };
+const PRESSURE: Retention = Retention { pressure: true, operating: true, ..DAY };
 
 fn image(id: &str, tags: &[&str]) -> EngineImage {
     let tags = tags.iter().map(ToString::to_string).collect();
@@ -25,7 +27,11 @@ const fn at(seconds: u64) -> Timestamp {
 }
 
 fn gone(book: &ImageIndex, images: &[EngineImage], now: u64) -> Vec<String> {
-    let idle = book.idle(images, &BTreeSet::new(), GRACE, at(now));
+    gone_under(GRACE, book, images, now)
+}
+
+fn gone_under(retention: Retention, book: &ImageIndex, images: &[EngineImage], now: u64) -> Vec<String> {
+    let idle = book.idle(images, &BTreeSet::new(), retention, at(now));
     idle.into_iter().flat_map(|idle| idle.names).collect()
 }
 
@@ -33,7 +39,7 @@ fn gone(book: &ImageIndex, images: &[EngineImage], now: u64) -> Vec<String> {
 fn updated() -> (ImageIndex, Vec<EngineImage>) {
     let mut book = ImageIndex { format: FORMAT, ..ImageIndex::default() };
     for (version, seconds) in [("app:1", 0), ("app:2", 10), ("app:3", 20)] {
-        book.see(&plan(&[version]), at(seconds));
+        book.see(&plan(&[version]), &[], at(seconds));
     }
     let all = ["app:1", "app:2", "app:3", "other:1"].iter().zip(1..);
     (book, all.map(|(tag, id)| image(&format!("sha256:{id}"), &[*tag])).collect())
@@ -50,7 +56,9 @@ fn only_what_neither_the_running_nor_the_previous_revision_needs_goes_and_not_be
 #[test]
 fn what_runs_on_another_host_stays_here_for_the_day_that_host_is_lost() {
     let (mut book, images) = updated();
-    book.needed_elsewhere(&["app:1".to_owned(), "other:1".to_owned()], at(60));
+    book.see(&plan(&["app:3"]), &["app:1".to_owned(), "other:1".to_owned()], at(60));
+    assert!(gone_under(PRESSURE, &book, &images, 1_000_000).is_empty());
+    book.see(&plan(&["app:3"]), &[], at(61));
     assert!(gone(&book, &images, 119).is_empty());
     assert_eq!(gone(&book, &images, 120), ["app:1"], "other:1 is no more ours than before");
 }
@@ -58,7 +66,7 @@ fn what_runs_on_another_host_stays_here_for_the_day_that_host_is_lost() {
 #[test]
 fn a_rollback_keeps_what_it_came_from() {
     let (mut book, images) = updated();
-    book.see(&plan(&["app:2"]), at(30));
+    book.see(&plan(&["app:2"]), &[], at(30));
     assert_eq!(gone(&book, &images, 1_000), ["app:1"]);
 }
 
@@ -74,11 +82,11 @@ fn nothing_goes_that_a_container_is_made_of_or_that_has_a_name_of_somebody_else(
 #[test]
 fn one_slot_of_two_is_enough_to_keep_an_image() {
     let mut book = ImageIndex::default();
-    book.see(&plan(&["app:1", "app:1"]), at(0));
-    book.see(&plan(&["app:2", "app:1"]), at(10));
-    book.see(&plan(&["app:3", "app:1"]), at(20));
+    book.see(&plan(&["app:1", "app:1"]), &[], at(0));
+    book.see(&plan(&["app:2", "app:1"]), &[], at(10));
+    book.see(&plan(&["app:3", "app:1"]), &[], at(20));
     assert!(gone(&book, &[image("a", &["app:1"])], 1_000).is_empty());
-    book.see(&plan(&["app:3"]), at(30));
+    book.see(&plan(&["app:3"]), &[], at(30));
     assert_eq!(gone(&book, &[image("a", &["app:1"])], 1_000), ["app:1"]);
 }
 
@@ -104,10 +112,58 @@ fn it_is_kept_over_a_restart_and_a_damaged_one_owns_nothing() {
     book.store(dir.path()).unwrap();
     assert_eq!(ImageIndex::load(dir.path()), book);
     let before = book.clone();
-    book.see(&plan(&["app:3"]), at(40));
+    book.see(&plan(&["app:3"]), &[], at(40));
     assert!(!book.changed_since(&before), "only the time moved on");
-    book.forget_gone(&images[1..]);
+    book.sync(&images[1..], at(40));
     assert!(book.changed_since(&before) && gone(&book, &images, 1_000).is_empty());
     std::fs::write(dir.path().join("images.json"), "{").unwrap();
     assert!(gone(&ImageIndex::load(dir.path()), &images, 1_000).is_empty());
+}
+
+/// Ten images that were pushed ten seconds apart and, if `used`, deployed on another host.
+fn ten_pushes(repository: &str, used: bool) -> (ImageIndex, Vec<EngineImage>, Vec<String>) {
+    let mut book = ImageIndex::default();
+    let names: Vec<String> = (0..10).map(|number| format!("{repository}:{number}")).collect();
+    for (name, number) in names.chunks(1).zip(0..) {
+        book.pushed(name, at(10 * number));
+        book.see(&plan(&[]), if used { name } else { &[] }, at(10 * number + 1));
+    }
+    (book, names.iter().map(|name| image(name, &[name])).collect(), names)
+}
+
+#[test]
+fn five_unused_images_stay_for_a_day_and_deployed_ones_until_the_disk_fills() {
+    for (repository, after_a_day) in [("app", 9), ("deploy.invalid/web", 4)] {
+        let (book, images, names) = ten_pushes(repository, true);
+        assert_eq!(gone_under(DAY, &book, &images, 120), names[..4]);
+        assert_eq!(gone_under(DAY, &book, &images, 100_000), names[..after_a_day]);
+        assert_eq!(gone_under(PRESSURE, &book, &images, 120), names[..9], "the oldest first");
+    }
+}
+
+#[test]
+fn a_push_waits_an_hour_for_its_use_unless_five_builds_supersede_it() {
+    for (repository, superseded) in [("app", 0), ("deploy.invalid/web", 5)] {
+        let (book, images, names) = ten_pushes(repository, false);
+        assert_eq!(gone_under(PRESSURE, &book, &images, 3_000), names[..superseded]);
+        assert_eq!(gone_under(PRESSURE, &book, &images, 4_000), names);
+    }
+}
+
+#[test]
+fn own_images_stay_during_an_operation() {
+    let (book, images, names) = ten_pushes("muster/upgrade", true);
+    assert!(gone_under(PRESSURE, &book, &images, 120).is_empty());
+    assert_eq!(gone_under(DAY, &book, &images, 120), names[..4]);
+}
+
+#[test]
+fn an_image_whose_tag_was_pushed_again_is_still_removed() {
+    let (mut book, latest) = (ImageIndex::default(), ["app:latest".to_owned()]);
+    book.pushed(&latest, at(0));
+    book.sync(&[image("old", &["app:latest"])], at(0));
+    let images = [image("old", &[]), image("new", &["app:latest"]), image("foreign", &[])];
+    book.sync(&images, at(10));
+    book.see(&plan(&[]), &latest, at(10));
+    assert_eq!(gone(&book, &images, 1_000), ["old"]);
 }

@@ -1,5 +1,6 @@
 //! The task that receives, loads and removes images, one at a time to bound memory.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,12 +18,13 @@ use super::fetch::{FetchError, Line};
 use super::free_space::room;
 use super::receive;
 use crate::container::image_contents::Contents;
-use crate::container::image_index::{Idle, ImageIndex};
+use crate::container::image_index::{Idle, ImageIndex, Retention};
 use crate::container::runtime::EngineError;
 use crate::container::runtime::images::{EngineImage, ImageEngine};
-use crate::decide::diff::{StepKind, may_stop};
+use crate::decide::diff::may_stop;
 use crate::shared::{Shared, pause};
 use crate::state::identity_dir::Link;
+use crate::storage::disk::{Disk, Fill};
 
 /// Between two looks at what is here.
 const PERIOD: Duration = Duration::from_secs(15);
@@ -152,7 +154,7 @@ impl ImageManager {
         }
         let left = offer.size.saturating_sub(spool.have(&offer.sha256));
         let store = self.engine.store().await.map_err(failed)?;
-        room(&self.state, &store, left, offer.size).map_err(FetchError::Failed)?;
+        self.make_room(book, || room(&self.state, &store, left, offer.size)).await?;
         if !offer.ready {
             return Ok(PushState::Wanted);
         }
@@ -227,8 +229,7 @@ impl ImageManager {
     fn see(&self, book: &mut ImageIndex) -> Option<Arc<HostPlan>> {
         let plan = self.shared.state().host.ledger.plan.clone()?;
         let before = book.clone();
-        book.see(&plan, self.shared.clock.now());
-        book.needed_elsewhere(&self.shared.images.take_needed(), self.shared.clock.now());
+        book.see(&plan, &self.shared.images.needed(), self.shared.clock.now());
         if book.changed_since(&before) {
             self.store(book);
         }
@@ -238,29 +239,13 @@ impl ImageManager {
     /// Notes what is here and needed, and takes away what is not; what went.
     async fn look(&self, book: &mut ImageIndex) -> Result<Vec<Idle>, EngineError> {
         self.spool().sweep(&[]);
-        let now = self.shared.clock.now();
-        let plan = self.see(book);
+        let disk = Disk::new(&self.engine.store().await?.directory);
         let images = self.engine.all().await?;
-        let generation = plan.as_ref().map(|plan| plan.generation);
-        let may = plan.is_some_and(|plan| {
-            may_stop(&plan, &self.shared.state().host.ledger) && plan.platform == self.shared.platform
-        });
-        let mut removed = Vec::new();
-        if may && self.grace.0 > 0 && self.is_settled() {
-            let in_use = self.engine.in_use().await?;
-            // What other hosts need may have come only while the engine was asked.
-            self.see(book);
-            for idle in book.idle(&images, &in_use, self.grace, now) {
-                // A plan that came meanwhile may need it.
-                if self.shared.generation() == generation.unwrap_or_default() && self.remove(&idle).await {
-                    removed.push(idle);
-                }
-            }
-        }
+        let removed = self.collect(book, &images, || disk.fill().is_ok_and(Fill::is_under_pressure)).await?;
         let images = if removed.is_empty() { images } else { self.engine.all().await? };
         // Others remove images, too: the book has room for so many names only.
         let before = book.clone();
-        book.forget_gone(&images);
+        book.sync(&images, self.shared.clock.now());
         if book.changed_since(&before) {
             self.store(book);
         }
@@ -270,13 +255,52 @@ impl ImageManager {
         Ok(removed)
     }
 
-    /// No operation runs, and nothing is under way here. A member that only waits holds up nothing.
-    fn is_settled(&self) -> bool {
-        let state = self.shared.state();
-        let waits = state.steps.iter().all(|step| matches!(step.kind, StepKind::Wait { .. }));
-        let idle = state.host.busy.is_empty() && waits && state.tasks_under_way.is_empty();
-        drop(state);
-        idle && self.shared.images.is_quiet()
+    /// Removes unused images until `fits` succeeds.
+    async fn make_room(
+        &self,
+        book: &mut ImageIndex,
+        fits: impl Fn() -> Result<(), String> + Sync,
+    ) -> Result<(), FetchError> {
+        if fits().is_err() {
+            self.collect(book, &self.all().await?, || fits().is_err()).await.map_err(failed)?;
+        }
+        fits().map_err(FetchError::Failed)
+    }
+
+    /// Removes the images that are due. It decides again after each, because the plan and the disk change meanwhile.
+    async fn collect(
+        &self,
+        book: &mut ImageIndex,
+        images: &[EngineImage],
+        pressure: impl Fn() -> bool,
+    ) -> Result<Vec<Idle>, EngineError> {
+        let (mut removed, mut tried) = (Vec::new(), BTreeSet::new());
+        let mut in_use = self.engine.in_use().await?;
+        // An image that lost its tag to a later push can still be the content of a revision.
+        let has_untagged = images.iter().any(|image| image.tags.is_empty());
+        let contents = if has_untagged { self.contents.all().await? } else { Vec::new() };
+        // In this order, so that the index has seen the list that permits the removal.
+        while self.shared.images.is_informed() && self.see(book).is_some_and(|plan| self.may_remove(&plan)) {
+            let pinned = contents.iter().filter(|(_, content)| book.is_pinned(&content.fingerprint));
+            in_use.extend(pinned.map(|(image, _)| image.id.clone()));
+            let retention = Retention {
+                grace: self.grace,
+                pressure: pressure(),
+                operating: !self.shared.images.is_quiet(),
+            };
+            let due = book.idle(images, &in_use, retention, self.shared.clock.now());
+            let Some(idle) = due.into_iter().find(|idle| tried.insert(idle.names.clone())) else { break };
+            if self.remove(&idle).await {
+                removed.push(idle);
+            }
+        }
+        Ok(removed)
+    }
+
+    fn may_remove(&self, plan: &HostPlan) -> bool {
+        self.grace.0 > 0
+            && plan.platform == self.shared.platform
+            && may_stop(plan, &self.shared.state().host.ledger)
     }
 
     async fn remove(&self, idle: &Idle) -> bool {

@@ -1,10 +1,7 @@
 //! What counts as having an image, and what is known before one goes.
 
-use std::collections::BTreeSet;
 use std::future::ready;
 
-use muster_model::ids::MemberId;
-use muster_model::observed::Refusal;
 use muster_model::time::Timestamp;
 
 use super::*;
@@ -12,7 +9,6 @@ use crate::container::runtime::Call;
 use crate::container::runtime::docker::DockerEngine;
 use crate::container::runtime::images::ImageStore;
 use crate::container::secrets::SecretMap;
-use crate::decide::diff::Step;
 use crate::fixtures;
 
 fn offer(names: &[&str]) -> ImageOffer {
@@ -44,7 +40,7 @@ struct Slow(Arc<Shared>);
 
 impl ImageEngine for Slow {
     fn all(&self) -> Call<'_, Vec<EngineImage>> {
-        self.0.images.leader_says(true);
+        self.0.images.leader_says(false);
         self.0.images.leader_needs(vec!["app:1".to_owned()]);
         Box::pin(ready(Ok(vec![image("sha256:1", &["app:1"]), image("sha256:2", &["app:2"])])))
     }
@@ -101,16 +97,14 @@ async fn a_plan_that_was_only_found_on_the_disk_takes_no_image_away() {
     assert!(keeper.look(&mut book).await.unwrap().is_empty());
 }
 
-/// It would wait for ever: what goes makes the room.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_waits_for_room_keeps_no_image_here() {
+async fn a_full_disk_shortens_the_period_also_during_an_operation() {
     let dir = tempfile::tempdir().unwrap();
-    let keeper = keeper(dir.path()).await;
-    let kind = StepKind::Wait { why: Refusal::DiskFull };
-    keeper.shared.state().steps.push(Step { member: MemberId(1), container: None, kind });
-    let mut book = ImageIndex::load(dir.path());
-    book.pushed(&["app:2".to_owned()], Timestamp(0));
-    assert_eq!(keeper.look(&mut book).await.unwrap().len(), 1);
+    let keeper = ImageManager { grace: Millis::seconds(86_400), ..keeper(dir.path()).await };
+    let (mut book, images) = (ImageIndex::load(dir.path()), keeper.all().await.unwrap());
+    book.copied(&["app:1".to_owned(), "app:2".to_owned()], Timestamp(keeper.shared.clock.now().0 - 60_000));
+    assert!(keeper.collect(&mut book, &images, || false).await.unwrap().is_empty());
+    assert_eq!(keeper.collect(&mut book, &images, || true).await.unwrap().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,14 +14,16 @@ use crate::container::image_names::listed;
 /// Offers that wait; others are made again by the coordinator.
 const OFFERS_MAX: usize = 16;
 /// So old the leader's word may be: it says it with each beat.
-const QUIET: Duration = Duration::from_secs(5);
-/// So old its list of images may be: it comes once a minute, and with the first beat of each session.
+const HEARD: Duration = Duration::from_secs(5);
+/// So old its list of images may be: it comes at least once a minute, and with the first beat of each session.
 const LISTED: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 struct Papers {
     offers: BTreeMap<String, ImageOffer>,
-    quiet: Option<Instant>,
+    /// When the leader last responded.
+    heard: Option<Instant>,
+    quiet: bool,
     held: Option<Vec<HeldImage>>,
     needed: Vec<String>,
     /// When the leader said last what the platform needs.
@@ -95,7 +97,8 @@ impl ImageMailbox {
 
     /// The leader says whether an operation runs.
     pub fn leader_says(&self, quiet: bool) {
-        self.papers().quiet = quiet.then(Instant::now);
+        let mut papers = self.papers();
+        (papers.heard, papers.quiet) = (Some(Instant::now()), quiet);
     }
 
     /// The leader says which images the platform needs, on whatever host; nothing = it does not say it this time.
@@ -107,19 +110,24 @@ impl ImageMailbox {
         }
     }
 
-    /// What it said since this was asked last.
+    /// The leader's latest list.
     #[must_use]
-    pub fn take_needed(&self) -> Vec<String> {
-        std::mem::take(&mut self.papers().needed)
+    pub fn needed(&self) -> Vec<String> {
+        self.papers().needed.clone()
     }
 
-    /// The leader said a moment ago that no operation runs, and lately what the platform needs. After a restart, or long
-    /// without a leader, what is known here of other hosts' needs is too old to remove anything by it.
+    /// Whether no operation is open.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
+        self.papers().quiet
+    }
+
+    /// Whether the leader responds, and its list is recent enough to remove images by it.
+    #[must_use]
+    pub fn is_informed(&self) -> bool {
         let papers = self.papers();
         let listed = papers.listed.is_some_and(|at| at.elapsed() < LISTED);
-        listed && papers.quiet.is_some_and(|at| at.elapsed() < QUIET)
+        listed && papers.heard.is_some_and(|at| at.elapsed() < HEARD)
     }
 
     /// Notes which images are here; whether that is news.
@@ -162,15 +170,15 @@ mod tests {
     }
 
     #[test]
-    fn without_a_word_of_the_leader_it_is_not_quiet() {
+    fn removal_needs_the_leaders_list() {
         let desk = ImageMailbox::default();
-        assert!(!desk.is_quiet());
+        assert!(!desk.is_informed());
         desk.leader_says(true);
         desk.leader_needs(Vec::new());
-        assert!(!desk.is_quiet(), "what other hosts need is not known yet");
+        assert!(!desk.is_informed(), "what other hosts need is not known yet");
         desk.leader_needs(vec!["app:1".to_owned()]);
-        assert!(desk.is_quiet());
+        assert!(desk.is_informed());
         desk.leader_says(false);
-        assert!(!desk.is_quiet());
+        assert!(desk.is_informed() && !desk.is_quiet());
     }
 }

@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 use muster_model::observed::{Condition, DISK_FULL, DISK_NEARLY_FULL};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
+/// From here on unused images are removed early, unless [`AMPLE_BYTES`] are still free.
+const PRESSURE_PERCENT: u64 = 80;
+const AMPLE_BYTES: u64 = 10 << 30;
 /// From here on an operator is told.
 const TOLD_PERCENT: u64 = 85;
 /// From here on nothing new is started.
@@ -44,6 +47,13 @@ impl Fill {
     #[must_use]
     pub fn free_percent(self) -> u8 {
         u8::try_from(100 - self.used_percent()).unwrap_or_default()
+    }
+
+    /// Whether unused images should make room.
+    #[must_use]
+    pub fn is_under_pressure(self) -> bool {
+        let limit = if self.free < AMPLE_BYTES { PRESSURE_PERCENT } else { TOLD_PERCENT };
+        self.used_percent() >= limit || self.inodes_percent >= PRESSURE_PERCENT
     }
 
     /// Whether nothing new may be started.
@@ -158,6 +168,15 @@ mod tests {
             |used: u64, owed| Fill { inodes_percent: 0, bytes: 1000 << 20, free: (1000 - used) << 20, owed };
         assert!(mib(900, BALLAST_BYTES).full(), "a full disk whose ballast was let go stays full");
         assert!(!mib(886, 0).full() && mib(1000, BALLAST_BYTES).full());
+    }
+
+    #[test]
+    fn pressure_comes_from_bytes_or_inodes() {
+        let pressure = |gib: u64, free: u64, inodes_percent| {
+            Fill { inodes_percent, bytes: gib << 30, free: free << 30, owed: 0 }.is_under_pressure()
+        };
+        assert!(pressure(20, 4, 0) && pressure(20, 15, 80) && pressure(1000, 150, 0));
+        assert!(!pressure(20, 5, 79) && !pressure(1000, 160, 0));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use muster_consensus::Consensus;
 use muster_core::facts::impaired;
-use muster_core::kinds::WRITER_IMAGE;
+use muster_core::images::retained;
 use muster_core::state::State;
 use muster_model::ca::mark;
 use muster_model::ids::HostId;
@@ -12,8 +12,8 @@ use muster_proto::agents::{Ack, DownHost, to_agent};
 
 use crate::cluster::group;
 
-/// Beats between two lists of images: a minute.
-const IMAGES_EVERY: u64 = 120;
+/// Beats between two lists of images: ten seconds.
+const IMAGES_EVERY: u64 = 20;
 /// Longest list.
 const IMAGES_MAX: usize = 1_000;
 
@@ -27,7 +27,7 @@ pub fn ack(consensus: &Consensus, state: &State, host: &HostId, sequence: u64) -
         fenced: impaired::fenced_addresses(state).iter().map(ToString::to_string).collect(),
         ca: state.ca.as_ref().map(|ca| mark(&ca.bundle())).unwrap_or_default(),
         quiet: state.operations.values().all(|operation| operation.outcome.is_some()),
-        images: if sequence % IMAGES_EVERY == 1 { images(state) } else { Vec::new() },
+        images: if sequence % IMAGES_EVERY == 1 { whole(retained(state)) } else { Vec::new() },
     })
 }
 
@@ -46,30 +46,6 @@ fn down_hosts(state: &State, asking: &HostId) -> Vec<DownHost> {
     said.collect()
 }
 
-/// What runs anywhere or served last, what the newest spec or the one before names, and what the next drill needs.
-fn images(state: &State) -> Vec<String> {
-    let run =
-        state.members.values().filter_map(|member| Some(member.rendering.as_ref()?.rendered.image.clone()));
-    let specs = state.services.values().flat_map(|row| {
-        let before = row.previous.last_key_value().map(|(_, spec)| spec);
-        std::iter::once(&row.spec).chain(before)
-    });
-    let written = specs.flat_map(|spec| {
-        let images = spec.settings.iter().filter(|(name, _)| name.ends_with("image"));
-        images.filter_map(|(_, value)| Some(value.as_str()?.to_owned()))
-    });
-    let pinned = state.services.values().flat_map(|row| {
-        let revisions = row.previous.keys().next_back().into_iter().chain([&row.revision]).copied();
-        revisions.chain(row.served().map(|served| served.revision)).flat_map(|revision| row.pins.at(revision))
-    });
-    let served = state.services.values().filter_map(|row| Some(row.served()?.image));
-    let names: BTreeSet<String> = run.chain(served).chain(written).collect();
-    let pinned = pinned.filter(|(image, _)| names.contains(*image));
-    let tags: Vec<String> = pinned.filter_map(|(image, row)| row.content.local_tag(image)).collect();
-    let all: BTreeSet<String> = names.into_iter().chain(tags).chain([WRITER_IMAGE.to_owned()]).collect();
-    whole(all)
-}
-
 /// Agents take away what is not on it: of a list that is too long they get nothing, and take nothing away.
 fn whole(list: BTreeSet<String>) -> Vec<String> {
     if list.len() > IMAGES_MAX { Vec::new() } else { list.into_iter().collect() }
@@ -78,11 +54,6 @@ fn whole(list: BTreeSet<String>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_image_of_drills_is_kept_while_none_runs() {
-        assert_eq!(images(&State::default()), [WRITER_IMAGE]);
-    }
 
     #[test]
     fn a_list_of_images_is_whole_or_not_said() {

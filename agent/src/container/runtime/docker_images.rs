@@ -121,7 +121,12 @@ fn read(image: ImageSummary) -> EngineImage {
     let named = |names: Vec<String>| -> Vec<String> {
         names.into_iter().filter(|name| !name.starts_with("<none>")).collect()
     };
-    let (tags, digests) = (named(image.repo_tags), named(image.repo_digests));
+    // The containerd store lists a digest that was pulled among the tags, and not always among the digests.
+    let is_digest = |name: &String| name.contains('@');
+    let (mut digests, tags): (Vec<_>, Vec<_>) = named(image.repo_tags).into_iter().partition(is_digest);
+    digests.extend(named(image.repo_digests).into_iter().filter(is_digest));
+    digests.sort();
+    digests.dedup();
     EngineImage {
         id: image.id,
         // What was pulled by its digest has no tag, and a plan means it by that.
@@ -148,6 +153,20 @@ mod tests {
         assert_eq!(names(&[], &[digest]), [listed("ghcr.io/team/app:1.2@sha256:00ff")]);
         assert_eq!(names(&["app:1"], &[digest]), ["app:1"]);
         assert!(names(&["<none>:<none>"], &["<none>@<none>"]).is_empty());
+    }
+
+    #[test]
+    fn a_digest_among_the_tags_of_the_containerd_store_is_a_digest() {
+        let (tag, digest) = ("pinned.invalid/app:1-00ff", "ghcr.io/team/app@sha256:00ff");
+        for listed_digest in [digest, "sha256:00ff"] {
+            let repo_tags = vec![digest.to_owned(), tag.to_owned()];
+            let image = read(ImageSummary {
+                repo_tags,
+                repo_digests: vec![listed_digest.to_owned()],
+                ..Default::default()
+            });
+            assert_eq!([image.tags, image.digests], [[tag], [digest]]);
+        }
     }
 
     #[test]

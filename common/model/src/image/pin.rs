@@ -58,12 +58,18 @@ impl Content {
     /// `docker image prune`.
     #[must_use]
     pub fn local_tag(&self, image: &str) -> Option<String> {
-        let digits: String = self.id()?.trim_start_matches("sha256:").chars().take(20).collect();
+        let digits = tag_digits(self.id()?);
         let name = Reference::parse(image);
         let last = name.path.rsplit('/').next().unwrap_or(name.path);
         let tag: String = name.tag.chars().take(64).collect();
         Some(format!("{PINNED_PREFIX}{last}:{tag}-{digits}"))
     }
+}
+
+/// The digits of a digest or fingerprint with which its [local tags](Content::local_tag) end.
+#[must_use]
+pub fn tag_digits(id: &str) -> String {
+    id.trim_start_matches("sha256:").chars().take(20).collect()
 }
 
 /// Why an image cannot be had.

@@ -4,6 +4,7 @@
 
 mod copies;
 pub(crate) mod pinning;
+mod retained;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ use muster_model::spec::ImageSettings;
 
 pub use copies::{CopyOrder, copies};
 pub use pinning::{Adoption, adopt, is_lost};
+pub use retained::retained;
 pub use survey::{Origin, Survey};
 
 use crate::facts::copies::users;

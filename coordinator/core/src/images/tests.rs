@@ -156,6 +156,22 @@ fn new_content_under_a_tag_is_one_revision_that_can_be_rolled_back() {
 }
 
 #[test]
+fn hosts_keep_the_current_and_the_previous_content_and_the_drill_writer() {
+    let mut world = running_web(3);
+    pin_all(&mut world, &pulled('a'));
+    for digit in ['b', 'c'] {
+        world.must(apply_pinned(web(), "web", APP, pulled(digit)));
+        world.run_for(Millis::seconds(60));
+    }
+    let kept = retained(&world.state);
+    assert_eq!(
+        ['a', 'b', 'c'].map(|digit| kept.contains(&pulled(digit).local_tag(APP).unwrap())),
+        [false, true, true]
+    );
+    assert!(kept.contains(APP) && kept.contains(crate::kinds::WRITER_IMAGE));
+}
+
+#[test]
 fn a_later_change_of_the_spec_keeps_the_content() {
     let mut world = running_web(3);
     pin_all(&mut world, &pulled('a'));

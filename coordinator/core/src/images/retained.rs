@@ -1,0 +1,40 @@
+//! The images that every host keeps, because a member that needs them can be placed anywhere.
+
+use std::collections::BTreeSet;
+
+use muster_model::ids::Revision;
+
+use crate::kinds::WRITER_IMAGE;
+use crate::state::{Service, State};
+
+/// The names and local tags of what members run or are about to, of what a rollback returns to, and of the drill writer.
+#[must_use]
+pub fn retained(state: &State) -> BTreeSet<String> {
+    let mut all = BTreeSet::from([WRITER_IMAGE.to_owned()]);
+    for (name, service) in state.services.iter() {
+        let served = service.served();
+        let renderings =
+            state.members.of(name).flat_map(|(_, member)| member.rendering.iter().chain(&member.pending));
+        let (mut images, mut revisions): (BTreeSet<&str>, BTreeSet<Revision>) =
+            renderings.map(|one| (one.rendered.image.as_str(), one.revision)).unzip();
+        images.extend(served.as_ref().map(|served| served.image.as_str()));
+        for revision in served.iter().map(|served| served.revision).chain([service.revision]) {
+            revisions.extend(rollback_target(service, revision).into_iter().chain([revision]));
+        }
+        for spec in revisions.iter().filter_map(|revision| service.spec_at(*revision)) {
+            let written = spec.settings.iter().filter(|(key, _)| key.ends_with("image"));
+            images.extend(written.filter_map(|(_, value)| value.as_str()));
+        }
+        for image in images {
+            all.extend(
+                revisions.iter().filter_map(|revision| service.pins.get(image, *revision)?.local_tag(image)),
+            );
+            all.insert(image.to_owned());
+        }
+    }
+    all
+}
+
+fn rollback_target(service: &Service, from: Revision) -> Option<Revision> {
+    service.previous.keys().copied().rfind(|revision| *revision < from)
+}
