@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::stream::{FuturesOrdered, StreamExt as _};
+use futures::stream::{FuturesOrdered, FuturesUnordered, StreamExt as _};
 use muster_core::images::{Origin, Survey, honours_pins, sources};
 use muster_core::state::State;
 use muster_model::ids::HostId;
@@ -15,6 +15,7 @@ use muster_model::spec::ImageSettings;
 use muster_proto::agents::{ImageRequest, to_agent};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::leader::sessions::json;
 use crate::lifecycle::run::Parts;
@@ -23,6 +24,8 @@ use crate::lifecycle::run::Parts;
 const RESPONSE_MAX: usize = 1 << 20;
 /// Characters of an agent's text that are kept.
 const TEXT_MAX: usize = 200;
+/// Hosts that try one lookup.
+const LOOKUP_HOSTS: usize = 3;
 
 /// Sends a request to one agent and waits for its response.
 ///
@@ -120,17 +123,22 @@ pub async fn resolve(
     let turn = usize::try_from(parts.clock.monotonic().as_millis()).unwrap_or(0) % hosts.len().max(1);
     hosts.rotate_left(turn);
     hosts.sort_by_key(|host| !state.hosts.get(host).is_some_and(|row| row.engine.0));
+    hosts.truncate(LOOKUP_HOSTS);
     let architectures: BTreeSet<String> =
         state.hosts.values().map(|host| host.facts.architecture.clone()).collect();
     let mut asked = JoinSet::new();
     for (repository, tag) in tags {
         let queries =
             sources(state, settings, &repository).into_iter().map(|source| query(parts, state, source, &tag));
-        let (queries, parts, host) = (queries.collect::<Vec<_>>(), parts.clone(), hosts.first().cloned());
-        asked.spawn(async move { (first_manifest(&parts, host, queries, patience).await, repository, tag) });
+        let (queries, parts, hosts) = (queries.collect::<Vec<_>>(), parts.clone(), hosts.clone());
+        asked
+            .spawn(async move { (first_manifest(&parts, &hosts, queries, patience).await, repository, tag) });
     }
     let found = asked.join_all().await.into_iter().map(|(manifest, repository, tag)| {
         let content = manifest.and_then(|manifest| content_of(manifest, &repository, &architectures));
+        if let Ok(content) = &content {
+            parts.tags.store(&repository, &tag, content, parts.clock.monotonic());
+        }
         ((repository, tag), content)
     });
     let found: BTreeMap<(String, String), Result<Content, ImageProblem>> = found.collect();
@@ -155,19 +163,15 @@ fn query(parts: &Parts, state: &State, source: PullSource, tag: &str) -> (String
 /// Queries mirrors and registry at once, so that one that hangs costs one timeout, and takes the first in order that has the tag.
 async fn first_manifest(
     parts: &Parts,
-    host: Option<HostId>,
+    hosts: &[HostId],
     queries: Vec<(String, ImageQuery)>,
     patience: Duration,
 ) -> Result<Manifest, ImageProblem> {
     let mut lookups = FuturesOrdered::new();
     for (registry, query) in queries {
-        let host = host.clone();
         lookups.push_back(async move {
-            let response = match host {
-                Some(host) => ask::<Result<Manifest, ImageProblem>>(parts, &host, &query, patience).await,
-                None => Err("no host with an agent of 0.2.0 or later is connected".to_owned()),
-            };
-            (registry, response)
+            let attempt = |number: usize| ask(parts, &hosts[number], &query, patience);
+            (registry, with_retries(hosts.len(), patience, attempt).await)
         });
     }
     let mut result = Err(ImageProblem::local(ProblemCode::NotPushed));
@@ -187,6 +191,34 @@ async fn first_manifest(
     result
 }
 
+/// The registry's response, or why the agent gave none.
+type Lookup = Result<Result<Manifest, ImageProblem>, String>;
+
+/// Starts the next host's attempt when one fails, or has taken half of the remaining time. A slow attempt can still succeed.
+async fn with_retries<F: Future<Output = Lookup>>(
+    hosts: usize,
+    patience: Duration,
+    attempt: impl Fn(usize) -> F,
+) -> Lookup {
+    let (begin, mut untried, mut running) = (Instant::now(), 0..hosts, FuturesUnordered::new());
+    let mut failure = Err("no host with an agent of 0.2.0 or later is connected".to_owned());
+    loop {
+        let left = patience.saturating_sub(begin.elapsed());
+        running.extend(untried.next().map(&attempt));
+        let wait = if untried.is_empty() { left } else { left / 2 };
+        match tokio::time::timeout(wait, running.next()).await {
+            Ok(Some(Ok(Err(problem)))) if problem.code != ProblemCode::NotFound => failure = Ok(Err(problem)),
+            Ok(Some(Ok(response))) => return Ok(response),
+            Ok(Some(Err(error))) => failure = failure.or(Err(error)),
+            Ok(None) => return failure,
+            Err(_) if untried.is_empty() => {
+                return failure.map_err(|_| format!("no response within {} s", patience.as_secs()));
+            }
+            Err(_) => {}
+        }
+    }
+}
+
 fn content_of(
     manifest: Manifest,
     repository: &str,
@@ -203,4 +235,39 @@ fn content_of(
         registry: Reference::parse(repository).host().to_owned(),
         detail: format!("the image is {}, the hosts are {}", offered.join(", "), hosts.join(", ")),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each host responds after so many seconds. Returns the outcome and the number of attempts.
+    async fn look_up(hosts: &[(u64, Option<ProblemCode>)]) -> (Result<(), Option<ProblemCode>>, usize) {
+        let attempts = std::cell::Cell::new(0);
+        let attempt = |number: usize| {
+            attempts.set(number + 1);
+            let (seconds, code) = hosts[number];
+            async move {
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+                let manifest = Manifest { digest: String::new(), architectures: Vec::new() };
+                Ok(code.map(ImageProblem::local).map_or(Ok(manifest), Err))
+            }
+        };
+        let response = with_retries(hosts.len(), Duration::from_secs(8), attempt).await;
+        (
+            response.map_or(Err(None), |found| found.map(drop).map_err(|problem| Some(problem.code))),
+            attempts.get(),
+        )
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn another_host_tries_only_after_a_failure_or_a_long_wait() {
+        let (limited, absent) = (Some(ProblemCode::RateLimited), Some(ProblemCode::NotFound));
+        assert_eq!(look_up(&[(3, None), (0, None)]).await, (Ok(()), 1));
+        assert_eq!(look_up(&[(0, limited), (99, None), (1, None)]).await, (Ok(()), 3));
+        assert_eq!(look_up(&[(7, None), (7, None)]).await, (Ok(()), 2));
+        assert_eq!(look_up(&[(0, limited), (99, None)]).await, (Err(limited), 2));
+        assert_eq!(look_up(&[(0, absent), (0, None)]).await, (Err(absent), 1));
+        assert_eq!(look_up(&[(99, None); 3]).await, (Err(None), 3));
+    }
 }

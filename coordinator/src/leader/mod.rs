@@ -23,6 +23,7 @@ mod reconcile;
 mod route_secrets;
 pub mod sessions;
 mod state_copies;
+pub mod tag_cache;
 
 pub use liveness::Heard;
 

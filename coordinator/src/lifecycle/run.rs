@@ -36,6 +36,7 @@ use crate::leader;
 use crate::leader::exec::{ExecSessions, TunnelSessions};
 use crate::leader::pushes::Pushes;
 use crate::leader::sessions::Sessions;
+use crate::leader::tag_cache::TagCache;
 use crate::leader::{Heard, Leader};
 use crate::lifecycle::data_dir::{DataDir, NodeFile};
 use crate::lifecycle::snapshots;
@@ -74,6 +75,8 @@ pub struct Parts {
     pub authority: Authority,
     /// Connected agents.
     pub sessions: Sessions,
+    /// Recent lookups in registries.
+    pub tags: TagCache,
     /// Images on their way to hosts.
     pub pushes: Pushes,
     /// Their archives.
@@ -252,6 +255,7 @@ async fn take_part(
         proposer,
         authority,
         sessions: Sessions::default(),
+        tags: TagCache::default(),
         pushes: Pushes::default(),
         programs: ExecSessions::default(),
         tunnels: TunnelSessions::default(),

@@ -1,6 +1,6 @@
 //! What the leader requests of an agent about images, and what the CLI learns from the responses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -116,6 +116,9 @@ pub struct ImagePlan {
     pub changes: Vec<crate::view::ChangeView>,
     /// Images that cannot be had now. Muster's own are listed here if they must be built.
     pub missing: BTreeMap<String, ImageProblem>,
+    /// Services that follow a tag whose lookup failed: an apply would leave them at their old content. `warnings` has the causes.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unchecked: BTreeSet<Name>,
     /// Other things that the operator should know.
     pub warnings: Vec<String>,
     /// Why the spec cannot be applied now.

@@ -55,6 +55,12 @@ impl<'a> Reference<'a> {
         self.registry == Some(super::DEPLOY_REGISTRY)
     }
 
+    /// Whether it is a tag under which new code can be published: not a name derived from content, nor one of Muster's own.
+    #[must_use]
+    pub fn is_movable(&self) -> bool {
+        self.suffix.is_none() && !self.is_deployed() && self.own_name().is_none()
+    }
+
     /// Registry and full path, such as `docker.io/library/nginx`.
     #[must_use]
     pub fn repository(&self) -> String {

@@ -197,12 +197,14 @@ fn apps_follow_their_tag_and_databases_wait_for_a_request() {
         registry: "registry.example".to_owned(),
         detail: String::new(),
     };
-    let plan = reviewed(&world, &Survey::default(), &Err(down));
+    let plan = reviewed(&world, &Survey::default(), &Err(down.clone()));
+    assert_eq!(plan.unchecked, [name("web")].into());
     assert_eq!((plan.changes.len(), plan.warnings.len(), plan.refusals.len(), plan.pins.len()), (0, 1, 0, 0));
 
     let mut world = World::with_postgres();
     upgrade(&mut world, 3);
     pin_all(&mut world, &local('a'));
+    assert!(reviewed(&world, &Survey::default(), &Err(down)).unchecked.is_empty());
     let plan = reviewed(&world, &Survey::default(), &Ok(local('b')));
     assert!(plan.changes.is_empty() && plan.pins.is_empty());
     assert!(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use muster_model::ids::Name;
 use muster_model::image::pin::{Content, ImageProblem, PINS_FEATURE};
 use muster_model::image::query::{ImagePlan, Pin};
+use muster_model::image::reference::Reference;
 use muster_model::spec::PlatformSpec;
 use muster_model::time::Timestamp;
 use muster_model::view::ChangeView;
@@ -85,10 +86,13 @@ pub fn review(
             (None, _) if running(state, survey, need).next().is_some() => {}
             (None, Ok(content)) => plan.pins.extend([pin(content)]),
             (None, Err(problem)) => drop(plan.missing.insert(image.clone(), problem.clone())),
-            (Some(pinned), Err(problem)) if !problem.registry.is_empty() => plan.warnings.push(format!(
-                "{service}: {image} was not checked for new content and stays at {}: {problem}",
-                pinned.short()
-            )),
+            (Some(pinned), Err(problem)) if !problem.registry.is_empty() => {
+                plan.unchecked.extend(needs_lookup(spec, need).then(|| service.clone()));
+                plan.warnings.push(format!(
+                    "{service}: {image} was not checked for new content and stays at {}: {problem}",
+                    pinned.short()
+                ));
+            }
             (Some(Content::Local { fingerprint, .. }), Err(problem))
                 if survey.content(fingerprint).is_none() =>
             {
@@ -127,7 +131,15 @@ pub fn review(
     plan
 }
 
-fn follows_tag(spec: &PlatformSpec, service: &Name) -> bool {
+/// Whether an apply without a lookup could miss a new version of the operator's code.
+#[must_use]
+pub fn needs_lookup(spec: &PlatformSpec, need: &Need) -> bool {
+    need.is_resolved() && follows_tag(spec, &need.service) && Reference::parse(&need.image).is_movable()
+}
+
+/// Whether an apply rolls out new content under the service's tag.
+#[must_use]
+pub fn follows_tag(spec: &PlatformSpec, service: &Name) -> bool {
     spec.services.get(service).is_some_and(|written| written.kind.as_str() == FOLLOWS_TAG)
 }
 

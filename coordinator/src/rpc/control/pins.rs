@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_core::images::{Need, Origin, Survey};
+use muster_core::images::Need;
 use muster_core::kinds::WRITER_IMAGE;
 use muster_core::query::image_review;
 use muster_core::query::image_review::Reviewed;
 use muster_core::query::spec_file::Options;
 use muster_core::state::State;
 use muster_model::ids::Name;
-use muster_model::image::pin::{Content, ImageProblem, PINS_FEATURE, ProblemCode};
+use muster_model::image::pin::{Content, PINS_FEATURE};
 use muster_model::image::query::{ImagePlan, Pin};
 use muster_model::image::reference::Reference;
 use muster_model::image::{IMAGE_NAMES_MAX, is_digest, is_image_name};
-use muster_model::spec::{ImageSettings, PlatformSpec};
+use muster_model::spec::PlatformSpec;
 use muster_proto::control as pb;
 use muster_runtime::identity::Role;
 use muster_runtime::simulated;
@@ -26,11 +26,11 @@ use super::{Controls, limited, name, view};
 use crate::leader::image_queries::{resolve, survey};
 use crate::rpc::validate::{judge_with, supplied};
 
-/// Together below a client's deadline for one call.
 const SURVEY: Duration = Duration::from_secs(3);
-const REGISTRY: Duration = Duration::from_secs(5);
-/// `UpdateImage` also waits for the operation to start.
-const REGISTRY_IN_UPDATE: Duration = Duration::from_secs(4);
+/// For a review with its lookups; below a client's deadline for one call.
+const REVIEW: Duration = Duration::from_secs(8);
+/// Registries get at least this, and no more in `UpdateImage`, which also waits for the operation to start.
+const REGISTRY: Duration = Duration::from_secs(4);
 
 impl Controls {
     pub(super) async fn review_images(
@@ -38,6 +38,7 @@ impl Controls {
         role: Role,
         mut request: pb::PlanImagesRequest,
     ) -> Result<Response<pb::View>, Status> {
+        let begin = self.parts.clock.monotonic();
         limited(&request.yaml)?;
         let is_own = |image: &String| is_image_name(image) && Reference::parse(image).own_name().is_some();
         if request.images.len() > IMAGE_NAMES_MAX || !request.images.iter().all(is_own) {
@@ -89,12 +90,25 @@ impl Controls {
         let survey = survey(&self.parts, &state, names, SURVEY).await;
         if survey.0.is_empty() {
             let warnings = vec!["images were not checked: no host responded".to_owned()];
-            return Ok(view(&ImagePlan { warnings, settings: settings.clone(), ..ImagePlan::default() }));
+            let unchecked = needs.into_iter().filter(|need| image_review::needs_lookup(spec, need));
+            let unchecked = unchecked.map(|need| need.service).collect();
+            return Ok(view(&ImagePlan {
+                unchecked,
+                warnings,
+                settings: settings.clone(),
+                ..ImagePlan::default()
+            }));
         }
-        let origins = needs.iter().map(|need| survey.origin(settings, &need.image, need.pinned.as_ref()));
+        let now = self.parts.clock.monotonic();
+        let patience = (begin + REVIEW).saturating_sub(now).max(REGISTRY);
+        let origins = needs.iter().map(|need| {
+            let origin = survey.origin(settings, &need.image, need.pinned.as_ref());
+            let only_warns = need.is_resolved() && !image_review::follows_tag(spec, &need.service);
+            if only_warns { self.parts.tags.recall(origin, now) } else { origin }
+        });
         let extra = request.images.iter().map(|image| survey.origin(settings, image, None));
         let mut found =
-            resolve(&self.parts, &state, settings, origins.chain(extra).collect(), REGISTRY).await;
+            resolve(&self.parts, &state, settings, origins.chain(extra).collect(), patience).await;
         let extra = found.split_off(needs.len());
         let reviewed: Vec<Reviewed> =
             needs.into_iter().zip(found).map(|(need, found)| Reviewed { need, found }).collect();
@@ -157,39 +171,24 @@ impl Controls {
     ) -> Result<Option<Content>, Status> {
         let Some(pinned) = pinned else { return Ok(None) };
         let survey = survey(&self.parts, state, BTreeSet::from([image.to_owned()]), SURVEY).await;
-        let content = match self
-            .look_up(state, &survey, &spec.images, survey.origin(&spec.images, image, Some(pinned)))
-            .await
-        {
-            Ok(content) if !survey.is_same(pinned, &content) => content,
-            Err(problem) if !problem.registry.is_empty() => {
-                return Err(Status::failed_precondition(format!(
-                    "{image} cannot be checked for new content: {problem}"
-                )));
+        let unchecked = |why: &str| {
+            Status::failed_precondition(format!("{image} cannot be checked for new content: {why}"))
+        };
+        if survey.0.is_empty() {
+            return Err(unchecked("no host responded; see `muster status`"));
+        }
+        let origin = survey.origin(&spec.images, image, Some(pinned));
+        let content = match resolve(&self.parts, state, &spec.images, vec![origin], REGISTRY).await.pop() {
+            Some(Ok(content)) if !survey.is_same(pinned, &content) => content,
+            Some(Err(problem)) if !problem.registry.is_empty() => {
+                return Err(unchecked(&problem.to_string()));
             }
-            Ok(_) | Err(_) => return Ok(None),
+            _ => return Ok(None),
         };
         match image_review::upgrade_refusal(state, image) {
             Some((message, help)) => Err(Status::failed_precondition(format!("{message}; {help}"))),
             None => Ok(Some(content)),
         }
-    }
-
-    async fn look_up(
-        &self,
-        state: &State,
-        survey: &Survey,
-        settings: &ImageSettings,
-        origin: Origin,
-    ) -> Result<Content, ImageProblem> {
-        let unknown = || Err(ImageProblem::local(ProblemCode::NotPushed));
-        if survey.0.is_empty() {
-            return unknown();
-        }
-        resolve(&self.parts, state, settings, vec![origin], REGISTRY_IN_UPDATE)
-            .await
-            .pop()
-            .unwrap_or_else(unknown)
     }
 }
 
