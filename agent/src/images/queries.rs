@@ -1,14 +1,17 @@
 //! Responds to the leader's requests about images. Responses travel in the session, archives on a connection of their own.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::io::{self, Read, Seek};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use muster_model::image::is_digest;
-use muster_model::image::query::{Exported, ImageQuery};
+use muster_model::image::query::{Exported, ImageQuery, Inventory};
 use muster_proto::agents::{ImageRequest, LogChunk};
 use muster_runtime::tasks::{OnError, TaskGroup};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::fetch::Line;
@@ -61,7 +64,9 @@ impl Queries {
         // The parser's message could quote a password.
         match serde_json::from_slice(query).map_err(|_| "this agent does not support the request")? {
             ImageQuery::Inventory { names } => {
-                json(&contents.inventory(&self.shared.acting_platform(), &names).await.map_err(text)?)
+                let inventory =
+                    contents.inventory(&self.shared.acting_platform(), &names).await.map_err(text)?;
+                json(&Inventory { stalled: self.shared.images.stalled(), ..inventory })
             }
             ImageQuery::Resolve { repository, tag, login } => {
                 json(&contents.docker.resolve_tag(&repository, &tag, login.as_ref()).await)
@@ -87,8 +92,31 @@ async fn export(contents: &Contents, fingerprint: &str) -> Result<Exported, Stri
     let draft = spool.draft().map_err(text)?;
     let mut file = tokio::fs::File::from_std(draft.reopen().map_err(text)?);
     contents.docker.export(&image.id, &mut file).await.map_err(text)?;
+    if !tokio::task::block_in_place(|| is_complete(draft.reopen()?)).map_err(text)? {
+        return Err("Docker cannot export the image: it did not download layers that it had unpacked before"
+            .to_owned());
+    }
     let (sha256, size) = tokio::task::block_in_place(|| spool.keep(draft)).map_err(text)?;
     Ok(Exported { sha256, size })
+}
+
+/// Whether an archive has every layer of its image. The containerd store omits them without an error (moby/moby#49784).
+fn is_complete(archive: impl Read + Seek) -> io::Result<bool> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Image {
+        layers: Vec<PathBuf>,
+    }
+    let (mut files, mut images) = (BTreeSet::new(), Vec::<Image>::new());
+    for entry in tar::Archive::new(archive).entries_with_seek()? {
+        let entry = entry?;
+        let path = entry.path()?.into_owned();
+        if path.as_os_str() == "manifest.json" {
+            images = serde_json::from_reader(io::BufReader::new(entry))?;
+        }
+        files.insert(path);
+    }
+    Ok(images.iter().flat_map(|image| &image.layers).all(|layer| files.contains(layer)))
 }
 
 fn json(value: &impl Serialize) -> Result<Vec<u8>, String> {
@@ -97,4 +125,22 @@ fn json(value: &impl Serialize) -> Result<Vec<u8>, String> {
 
 fn text(error: impl ToString) -> String {
     error.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_export_without_its_layers_is_detected() {
+        for (file, complete) in [("blobs/a", true), ("blobs/b", false)] {
+            let mut builder = tar::Builder::new(Vec::new());
+            for (path, text) in [("manifest.json", r#"[{"Layers":["blobs/a"]}]"#), (file, "")] {
+                let mut header = tar::Header::new_gnu();
+                header.set_size(text.len() as u64);
+                builder.append_data(&mut header, path, text.as_bytes()).unwrap();
+            }
+            assert_eq!(is_complete(io::Cursor::new(builder.into_inner().unwrap())).unwrap(), complete);
+        }
+    }
 }

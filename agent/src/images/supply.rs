@@ -55,26 +55,28 @@ async fn supply(shared: &Shared, contents: &Contents) {
         shared.images.keep_progress(|tag| missing.contains_key(tag));
         retries.retain(|tag, _| missing.contains_key(tag));
         let (period, plan) = (if missing.is_empty() { IDLE } else { BUSY }, shared.generation().counter);
-        for (tag, image) in missing {
+        for (tag, image) in missing.into_iter().filter(|(_, image)| !image.sources.is_empty()) {
+            shared.images.expect_pull(&tag);
             let waits =
                 retries.get(&tag).is_some_and(|retry| Instant::now() < retry.at && retry.plan == plan);
-            if !image.sources.is_empty() && !waits && pulling.len() < PULLS && pulling.insert(tag.clone()) {
+            if !waits && pulling.len() < PULLS && pulling.insert(tag.clone()) {
                 pulls.push(async move { (pull(shared, contents, &image, &tag).await, tag) });
             }
         }
         tokio::select! {
-            Some((result, tag)) = pulls.next() => {
-                pulling.remove(&tag);
-                if let Err(problem) = result {
-                    tracing::warn!(tag, code = ?problem.code, detail = problem.detail, "image pull failed");
-                    report(shared, &tag, problem.to_string());
-                    let wait = retries.get(&tag).map_or(RETRY.0, |retry| (retry.wait * 2).min(RETRY.1));
-                    retries.insert(tag, Retry { at: Instant::now() + wait, wait, plan });
+                    Some((result, tag)) = pulls.next() => {
+                        pulling.remove(&tag);
+                        if let Err(problem) = result {
+                            tracing::warn!(tag, code = ?problem.code, detail = problem.detail, "image pull failed");
+        shared.images.pull_failed(&tag);
+                            report(shared, &tag, problem.to_string());
+                            let wait = retries.get(&tag).map_or(RETRY.0, |retry| (retry.wait * 2).min(RETRY.1));
+                            retries.insert(tag, Retry { at: Instant::now() + wait, wait, plan });
+                        }
+                        shared.wake.notify_one();
+                    }
+                    () = pause(period, &shared.images.supply_wake) => {}
                 }
-                shared.wake.notify_one();
-            }
-            () = pause(period, &shared.images.supply_wake) => {}
-        }
     }
 }
 
@@ -132,7 +134,11 @@ async fn pull(
     let span = shared.trace_pull(tag);
     let mut result = Ok(());
     for source in &image.sources {
-        result = pull_from(shared, contents, source, image.content.id().unwrap_or_default(), tag).await;
+        let digest = image.content.id().unwrap_or_default();
+        result = tokio::select! {
+            result = pull_from(shared, contents, source, digest, tag) => result,
+            () = superseded(shared, tag) => break,
+        };
         if result.is_ok() {
             tracing::info!(image = image.image, repository = source.repository, "image pulled");
             break;
@@ -140,6 +146,13 @@ async fn pull(
     }
     shared.traces.end(span, result.is_err().then_some("failed"));
     result
+}
+
+/// Ends when a copy has arrived or the plan has changed, so that a hanging pull frees its turn.
+async fn superseded(shared: &Shared, tag: &str) {
+    while shared.images.expects_pull(tag) {
+        tokio::time::sleep(BUSY).await;
+    }
 }
 
 async fn pull_from(
@@ -153,7 +166,14 @@ async fn pull_from(
     let secrets = Arc::clone(&shared.state().secrets);
     let login: Option<RegistryLogin> =
         secret.as_ref().and_then(|name| serde_json::from_slice(secrets.get(name)?.expose()).ok());
-    let progress = |percent: u64| report(shared, tag, format!("pulling, {} %", percent / STEP * STEP));
+    let mut last = 0;
+    let progress = |percent: u64| {
+        // Docker also sends updates while it waits for the registry. At 100 % it is unpacking.
+        if std::mem::replace(&mut last, percent) != percent || percent == 100 {
+            shared.images.pull_advanced(tag);
+        }
+        report(shared, tag, format!("pulling, {} %", percent / STEP * STEP));
+    };
     docker.pull(repository, digest, login.as_ref(), progress).await?;
     let pulled = format!("{repository}@{digest}");
     let failed = |code, detail: String| ImageProblem { code, registry: repository.clone(), detail };

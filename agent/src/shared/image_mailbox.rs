@@ -1,6 +1,6 @@
 //! Messages between the session and the image manager.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,8 @@ const OFFERS_MAX: usize = 16;
 const HEARD: Duration = Duration::from_secs(5);
 /// So old its list of images may be: it comes at least once a minute, and with the first beat of each session.
 const LISTED: Duration = Duration::from_secs(300);
+/// A pull without progress for this long is stalled. It continues, but the leader also arranges a copy.
+const STALLED: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct Papers {
@@ -30,6 +32,8 @@ struct Papers {
     listed: Option<Instant>,
     /// By local tag: how far a pull is, or why it failed.
     progress: BTreeMap<String, String>,
+    /// By local tag of an image to pull: its last progress; absent after a failure.
+    pulls: BTreeMap<String, Option<Instant>>,
 }
 
 /// The desk.
@@ -86,7 +90,40 @@ impl ImageMailbox {
 
     /// Forgets the progress of images that are no longer missing.
     pub fn keep_progress(&self, is_missing: impl Fn(&str) -> bool) {
-        self.papers().progress.retain(|tag, _| is_missing(tag));
+        let mut papers = self.papers();
+        papers.progress.retain(|tag, _| is_missing(tag));
+        papers.pulls.retain(|tag, _| is_missing(tag));
+    }
+
+    /// An image has to be pulled. Its wait for a turn counts as time without progress.
+    pub fn expect_pull(&self, tag: &str) {
+        self.papers().pulls.entry(tag.to_owned()).or_insert_with(|| Some(Instant::now()));
+    }
+
+    /// Whether the image is still missing and planned.
+    #[must_use]
+    pub fn expects_pull(&self, tag: &str) -> bool {
+        self.papers().pulls.contains_key(tag)
+    }
+
+    /// Records progress, which does not undo an earlier failure.
+    pub fn pull_advanced(&self, tag: &str) {
+        if let Some(Some(last)) = self.papers().pulls.get_mut(tag) {
+            *last = Instant::now();
+        }
+    }
+
+    /// Records a failure.
+    pub fn pull_failed(&self, tag: &str) {
+        self.papers().pulls.insert(tag.to_owned(), None);
+    }
+
+    /// The local tags whose pull has failed or makes no progress.
+    #[must_use]
+    pub fn stalled(&self) -> BTreeSet<String> {
+        let papers = self.papers();
+        let stalled = papers.pulls.iter().filter(|(_, last)| last.is_none_or(|at| at.elapsed() >= STALLED));
+        stalled.map(|(tag, _)| tag.clone()).collect()
     }
 
     /// The progress of missing images, by local tag.

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use muster_core::images::{CopyOrder, copies, needs};
+use muster_core::images::{CopyOrder, copies, needs, unrecorded_pulls};
 use muster_core::kinds::WRITER_IMAGE;
+use muster_core::state::command::CommandKind;
 use muster_model::ids::HostId;
 use muster_model::image::query::{Exported, ImageQuery};
 use muster_model::image::{IMAGE_MAX, IMAGE_NAMES_MAX, PushState, is_digest};
@@ -32,12 +33,21 @@ impl Leader {
                 continue;
             }
             let pinned: Vec<_> = needs(&state).into_iter().filter_map(|need| need.pinned).collect();
-            let inputs = mark_of(&(pinned, state.next_member, self.waiting_for_images(), self.images_mark()));
+            let inputs = mark_of(&(
+                pinned,
+                state.format,
+                state.next_member,
+                self.waiting_for_images(),
+                self.images_mark(),
+            ));
             if !backoff.is_due(inputs, self.parts.clock.monotonic()) {
                 continue;
             }
             let survey = survey(&self.parts, &state, [WRITER_IMAGE.to_owned()].into(), SURVEY).await;
-            let orders = copies(&state, &survey);
+            for pulled in unrecorded_pulls(&state, &survey) {
+                self.propose(CommandKind::RecordPull(pulled)).await;
+            }
+            let orders = copies(&self.parts.replica.state(), &survey);
             drop((state, survey));
             attempts += 1;
             for order in orders {

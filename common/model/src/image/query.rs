@@ -47,6 +47,9 @@ pub struct Inventory {
     pub names: BTreeMap<String, NamedImage>,
     /// What each member's container was created from.
     pub members: BTreeMap<MemberId, MemberImage>,
+    /// The local tags whose pull has failed or makes no progress.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stalled: BTreeSet<String>,
 }
 
 /// An image on a host.

@@ -4,6 +4,7 @@
 
 mod copies;
 pub(crate) mod pinning;
+mod pulled;
 mod retained;
 mod survey;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use muster_model::spec::ImageSettings;
 
 pub use copies::{CopyOrder, copies};
 pub use pinning::{Adoption, adopt, is_lost};
+pub use pulled::unrecorded_pulls;
 pub use retained::retained;
 pub use survey::{Origin, Survey};
 

@@ -44,7 +44,7 @@ impl Survey {
         images.any(|image| image.fingerprint == fingerprint)
     }
 
-    fn images(&self) -> impl Iterator<Item = &LocalImage> {
+    pub(super) fn images(&self) -> impl Iterator<Item = &LocalImage> {
         self.0.values().flat_map(|inventory| &inventory.images)
     }
 

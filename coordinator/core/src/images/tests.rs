@@ -17,7 +17,9 @@ use crate::plan::{published, secret_names};
 use crate::query::image_review::*;
 use crate::state::OperationKind;
 use crate::state::command::{Command, CommandKind};
-use crate::state::format::{PINS_FORMAT, decode_command, decode_state, encode_command, encode_state};
+use crate::state::format::{
+    FORMAT_4, PINS_FORMAT, decode_command, decode_state, encode_command, encode_state,
+};
 use crate::tests::{World, all_ready, host_id, name, spec};
 
 const APP: &str = "registry.example/shop:1";
@@ -96,6 +98,7 @@ fn survey(state: &State, image: &str, hosts: &[(Option<char>, Option<char>)]) ->
                 .members_on(&host)
                 .filter_map(|(member, _)| Some((member, container((*runs)?))))
                 .collect(),
+            ..Inventory::default()
         };
         (host, inventory)
     };
@@ -326,6 +329,43 @@ fn own_images_are_copied_to_a_host_that_joins_and_an_apps_only_to_its_members() 
         let orders = copies(&world.state, &survey(&world.state, image, &one_has_it));
         assert_eq!((orders.len(), &orders[0].from, orders[0].to.len()), (1, &vec![host_id(1)], hosts));
         assert_eq!(orders[0].tags.contains(image), image == POSTGRES);
+    }
+}
+
+#[test]
+fn a_failed_pull_gets_a_copy_of_the_content_that_was_recorded() {
+    let mut world = running_web(3);
+    pin_all(&mut world, &pulled('d'));
+    let tag = pulled('d').local_tag(APP).unwrap();
+    let hosts = |first, second, stalled: bool| {
+        let mut survey = survey(&world.state, APP, &[first, second, (None, None)]);
+        for image in survey.0.values_mut().flat_map(|inventory| &mut inventory.images) {
+            image.digests.push(id('d'));
+        }
+        survey.0.get_mut(&host_id(3)).unwrap().stalled.extend(stalled.then(|| tag.clone()));
+        survey
+    };
+    let (a, b) = ((None, Some('a')), (None, Some('b')));
+    let (pulling, failed, disputed, changed) =
+        (hosts(a, a, false), hosts(a, a, true), hosts(a, b, true), hosts(b, b, true));
+    let not_run = hosts((Some('b'), None), (None, None), true);
+    assert!(unrecorded_pulls(&world.state, &failed).is_empty(), "0.2 cannot read the command");
+    world.must(CommandKind::RaiseFormat { to: FORMAT_4 });
+    assert!([&disputed, &not_run].iter().all(|survey| unrecorded_pulls(&world.state, survey).is_empty()));
+    assert!(copies(&world.state, &failed).is_empty());
+    let records = [&failed, &changed].map(|survey| unrecorded_pulls(&world.state, survey));
+    for record in records.into_iter().flatten() {
+        world.must(CommandKind::RecordPull(record));
+    }
+    let (from, to) = (vec![host_id(1), host_id(2)], [host_id(3)].into());
+    assert_eq!(
+        copies(&world.state, &failed),
+        [CopyOrder { fingerprint: id('a'), tags: [tag].into(), from, to }]
+    );
+    for survey in [pulling, disputed, changed] {
+        assert!(
+            copies(&world.state, &survey).is_empty() && unrecorded_pulls(&world.state, &survey).is_empty()
+        );
     }
 }
 

@@ -11,7 +11,7 @@ use muster_model::spec::PlatformSpec;
 use super::{Refusal, event, platform, reason, refusals, unfit, unknown};
 use crate::state::command::LogMeta;
 use crate::state::login_secret;
-use crate::state::{PinRow, State};
+use crate::state::{PinRow, PulledImage, State};
 
 /// Applies a spec and its pins as one change, so that a service gets at most one new revision.
 pub fn apply_spec(
@@ -38,7 +38,7 @@ pub fn apply_spec(
             platform::add_revision(service, &Arc::clone(&service.spec), meta.index);
         }
         let from = service.revision;
-        service.pins.push(image, PinRow { from, content: content.clone(), replaces: true }, served.as_ref());
+        service.pins.push(image, PinRow::new(from, content.clone(), true), served.as_ref());
         if let Some(platform) = &mut state.platform {
             platform.spec_index = meta.index;
         }
@@ -66,6 +66,13 @@ pub fn pin(
         let text = &reason::image_repinned(&pin.image, &pin.content.short());
         event(state, meta, name.as_str(), text);
     }
+    Ok(())
+}
+
+pub fn record_pull(state: &mut State, pulled: &PulledImage) -> Result<(), Refusal> {
+    let PulledImage { service, digest, architecture, fingerprint } = pulled;
+    let row = state.services.get_mut(service).ok_or_else(|| unknown("service", service))?;
+    row.pins.record_fingerprint(digest, architecture, fingerprint);
     Ok(())
 }
 

@@ -121,6 +121,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::PinImage { service, revision, replaces, pin } => {
             images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?;
         }
+        Kind::RecordPull(pulled) => images::record_pull(state, pulled)?,
         Kind::RaiseFormat { to } => raise_format(state, *to, meta),
         Kind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
         Kind::Service { service, seen, acts } => act_on_one(state, *seen, service, acts, meta)?,

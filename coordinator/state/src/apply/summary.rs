@@ -30,6 +30,7 @@ pub fn of(what: &Kind) -> String {
         }
         Kind::RestHost { host, .. } => format!("rest of host {host}"),
         Kind::PinImage { service, pin, .. } => format!("pin image {} of service {service}", pin.image),
+        Kind::RecordPull(pulled) => format!("record the pulled image of service {}", pulled.service),
         Kind::RaiseFormat { to } => format!("raise the state format to {to}"),
         Kind::RemoveRegistryLogin { registry } => format!("log out of registry {registry}"),
         Kind::ApplySpec { spec, yaml, at, .. } | Kind::ApplyPinnedSpec { spec, yaml, at, .. } => {

@@ -193,6 +193,8 @@ pub enum CommandKind {
         /// The new format.
         to: u32,
     },
+    /// Records the fingerprint behind a pinned digest. Since format 4.
+    RecordPull(super::PulledImage),
     /// Deletes the stored login of a registry.
     RemoveRegistryLogin {
         /// `host[:port]`.

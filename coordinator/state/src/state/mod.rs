@@ -58,7 +58,7 @@ pub use operation::{
     ATTEMPTS_MAX, DrillReport, FAILURE_KEY, NeedsOperator, OPERATIONS_KEPT, Operation, OperationKind,
     Outcome, Step, TaskRow,
 };
-pub use pins::{PinRow, Pins};
+pub use pins::{PinRow, Pins, PulledImage};
 pub use primaries::{Primaries, PrimaryChange};
 pub use route_secrets::{RouteSecret, RouteSecretChange, RouteSecretFailure};
 pub use security::{

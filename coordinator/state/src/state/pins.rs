@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use muster_model::ids::Revision;
+use muster_model::ids::{Name, Revision};
 use muster_model::image::pin::Content;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,30 @@ pub struct PinRow {
     /// recording what runs must restart nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaces: bool,
+    /// By architecture: the fingerprint of what a digest was pulled as, against which copies are verified. Since format 4.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fingerprints: BTreeMap<String, String>,
+}
+
+impl PinRow {
+    /// A row without fingerprints.
+    #[must_use]
+    pub const fn new(from: Revision, content: Content, replaces: bool) -> Self {
+        Self { from, content, replaces, fingerprints: BTreeMap::new() }
+    }
+}
+
+/// What the members of a service got when they pulled a digest.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PulledImage {
+    /// The service.
+    pub service: Name,
+    /// The pinned digest.
+    pub digest: String,
+    /// The architecture of their hosts.
+    pub architecture: String,
+    /// The content.
+    pub fingerprint: String,
 }
 
 /// Rows by image name, oldest first.
@@ -46,6 +70,21 @@ impl Pins {
         rows.get(position(rows, revision)).map(|row| &row.content)
     }
 
+    /// The fingerprint that a digest was pulled as.
+    #[must_use]
+    pub fn fingerprint(&self, digest: &str, architecture: &str) -> Option<&str> {
+        let mut rows = self.0.values().flatten().filter(|row| row.content.id() == Some(digest));
+        rows.find_map(|row| row.fingerprints.get(architecture)).map(String::as_str)
+    }
+
+    /// Records that fingerprint, unless one is known.
+    pub fn record_fingerprint(&mut self, digest: &str, architecture: &str, fingerprint: &str) {
+        let first = self.fingerprint(digest, architecture).unwrap_or(fingerprint).to_owned();
+        for row in self.0.values_mut().flatten().filter(|row| row.content.id() == Some(digest)) {
+            row.fingerprints.insert(architecture.to_owned(), first.clone());
+        }
+    }
+
     /// Every name with its row in a revision.
     pub fn at(&self, revision: Revision) -> impl Iterator<Item = (&str, &PinRow)> {
         let rows = self.0.iter();
@@ -65,8 +104,8 @@ impl Pins {
             let at = position(rows, revision);
             rows.get_mut(at)
         }) {
-            Some(row) => row.content = content,
-            None => self.push(image, PinRow { from: revision, content, replaces: false }, served),
+            Some(row) => *row = PinRow::new(row.from, content, row.replaces),
+            None => self.push(image, PinRow::new(revision, content, false), served),
         }
     }
 
