@@ -79,6 +79,11 @@ impl Registry {
         Cgroups::detect()?.end(&format!("{}/{}", self.config.cgroup(), self.name()), STEP)
     }
 
+    /// While it is frozen, connections are accepted and get no response.
+    pub fn freeze(&self, frozen: bool) -> Result<()> {
+        Cgroups::detect()?.freeze(&self.config.cgroup(), &self.name(), frozen)
+    }
+
     /// Pushes `image` as `name` (`REPOSITORY:TAG`) and returns its full name. `docker` makes a client of the engine that
     /// has the image, such as `|words| host.docker_command(words)`; that engine keeps neither the name nor the login.
     pub fn push(&self, docker: impl Fn(&[&str]) -> Command, image: &str, name: &str) -> Result<String> {

@@ -7,7 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use muster_model::image::{HostImagesView, PushState, PushView};
+use muster_model::image::{DEPLOY_REGISTRY, HostImagesView, PushState, PushView};
 use muster_model::view::{EventView, Liveness};
 use muster_testbed::Host;
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "image-gc",
-        what: "images of three revisions: only that before the last goes, and nothing of anybody else",
+        what: "old pulled and pushed images are removed; the last two revisions, five spare builds and foreign images stay",
         tier: Tier::Full,
         hosts: 3,
         images: &[],
@@ -48,6 +48,16 @@ pub const SCENARIOS: &[Scenario] = &[
         runs: 3,
         medians: &[],
         act: super::registry::mirror,
+    },
+    Scenario {
+        name: "image-registry-outage",
+        what: "while a registry hangs, denies access or is down, apply fails and members get their image from another host",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
+        runs: 3,
+        medians: &[],
+        act: super::registry::outage,
     },
     Scenario {
         name: "image-host-build",
@@ -253,6 +263,8 @@ fn gc(platform: &Platform) -> Result<Value> {
     let settings = &platform.settings;
     let count = u32::try_from(hosts.len())?;
     let names: Vec<String> = (1..=3).map(|version| format!("muster-show/versions:{version}")).collect();
+    let builds = push_builds(platform, first)?;
+    let pulled = run_pulled(platform, first, count)?;
     for name in &names {
         let path = archive(platform, first, name, 1)?;
         let file = path.to_str().context("a path that is no text")?;
@@ -261,6 +273,7 @@ fn gc(platform: &Platform) -> Result<Value> {
         platform.apply(&specs::platform(settings, &[app]))?;
         platform.wait_healthy(settings.app.as_str(), SOON)?;
     }
+    wait("five spare builds, with the default period", SOON, || has_builds(&hosts, &builds[2..]))?;
     for host in &hosts {
         exec(host, &["sh", "-c", "echo MUSTER_IMAGE_GRACE=20s >> /etc/muster/agent.env"])?;
         host.unit_restart("muster-agent")?;
@@ -274,11 +287,17 @@ fn gc(platform: &Platform) -> Result<Value> {
         for host in &with_members {
             let here = images(host)?;
             ensure!(!here.contains(&names[0]), "{} still has {}", host.name(), names[0]);
+            ensure!(
+                host.docker(&["inspect", &pulled], SOON).is_err(),
+                "{} still has the pulled image",
+                host.name()
+            );
         }
         Ok(())
     })?;
     let took = begin.elapsed().as_secs_f64();
-    sleep(Duration::from_secs(45));
+    sleep(Duration::from_secs(30));
+    has_builds(&hosts, &builds[2..])?;
     for host in &with_members {
         let here = images(host)?;
         ensure!(here.contains(&names[1]), "{} lost what a rollback needs: {here:?}", host.name());
@@ -296,6 +315,39 @@ fn gc(platform: &Platform) -> Result<Value> {
         host.unit_restart("muster-agent")?;
     }
     Ok(json!({ "removed_after_s": took, "event": told }))
+}
+
+/// Pushes seven builds of one service, as `muster deploy` names them.
+fn push_builds(platform: &Platform, maker: &Host) -> Result<Vec<String>> {
+    let names: Vec<String> = (1..=7).map(|number| format!("{DEPLOY_REGISTRY}/spare:{number:012x}")).collect();
+    for name in &names {
+        let path = archive(platform, maker, name, 1)?;
+        platform.cli.run(&["image", "push", &path.to_string_lossy()])?;
+    }
+    Ok(names)
+}
+
+fn has_builds(hosts: &[Host], expected: &[String]) -> Result<()> {
+    for host in hosts {
+        let mut here = images(host)?;
+        here.retain(|name| name.starts_with(&format!("{DEPLOY_REGISTRY}/spare:")));
+        here.sort();
+        ensure!(here == expected, "{} has {here:?}", host.name());
+    }
+    Ok(())
+}
+
+/// Runs the app from a registry, and returns Docker's id of the image.
+fn run_pulled(platform: &Platform, maker: &Host, replicas: u32) -> Result<String> {
+    let (settings, registry) = (&platform.settings, platform.testbed.registry(5002, None)?);
+    let image = super::registry::publish(maker, &registry, "team/outdated:1", "one")?;
+    platform.apply(&specs::platform(
+        settings,
+        &[specs::app(settings, replicas, "pulled").replace(BASE, &image)],
+    ))?;
+    registry.stop()?;
+    let ids = maker.docker(&["images", "--quiet", "pinned.invalid/outdated"], SOON)?;
+    Ok(ids.lines().next().context("the image was not pulled")?.to_owned())
 }
 
 /// Names of all images of a host.

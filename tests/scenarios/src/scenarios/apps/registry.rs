@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
+use crate::scenarios::platform::refusal::refused;
 
 const SOON: Duration = Duration::from_secs(120);
 const BASE: &str = "muster/busybox:1.35";
@@ -19,7 +20,7 @@ const SERVICE: &str = "pulled";
 const PASSWORD: &str = "correct-horse-7d41";
 
 /// Creates an image whose file `/version` has this text, and pushes it. No host keeps it.
-fn publish(host: &Host, registry: &Registry, name: &str, version: &str) -> Result<String> {
+pub(super) fn publish(host: &Host, registry: &Registry, name: &str, version: &str) -> Result<String> {
     let script = format!("echo {version} >/version");
     host.docker(
         &["run", "--name", "maker", "--network", "none", "--user", "0:0", BASE, "sh", "-c", &script],
@@ -131,6 +132,59 @@ pub fn private_registry(platform: &Platform) -> Result<Value> {
     remove_service(platform)?;
     platform.cli.run(&["registry", "logout", &registry.address()])?;
     Ok(json!({ "image": image }))
+}
+
+/// While the registry hangs, denies access or is down, an apply fails, and a member on a new host gets a copy of its image.
+pub fn outage(platform: &Platform) -> Result<Value> {
+    let (hosts, base) = (platform.hosts()?, base_spec(platform)?);
+    let [first, second, ..] = &hosts[..] else { anyhow::bail!("it needs two hosts") };
+    let registry = platform.testbed.registry(5003, Some(("ci", PASSWORD)))?;
+    let image = publish(first, &registry, "team/outage:1", "one")?;
+    let placed = format!("{image}\n    place: {{ hosts: [{}, {}] }}", first.name(), second.name());
+    let file = write_spec(platform, &base, &placed, "")?;
+    log_in(platform, &registry)?;
+    platform.cli.run(&["--yes", "apply", &file])?;
+    runs(platform, "one")?;
+    publish(first, &registry, "team/outage:1", "two")?;
+    let survives = |host: &Host| {
+        refused(&platform.cli, &["apply", &file], "image-lookup-failed")?;
+        refused(&platform.cli, &["service", "update", SERVICE, "--image", &image], "failed-precondition")?;
+        lose_image(host, "pinned.invalid/outage")?;
+        runs(platform, "one")
+    };
+    registry.freeze(true)?;
+    let survived = step("the registry hangs", || survives(second));
+    registry.freeze(false)?;
+    survived?;
+    platform.cli.run(&["registry", "logout", &registry.address()])?;
+    step("the registry denies access, and the only source is a copy", || survives(first))?;
+    registry.stop()?;
+    step("the registry is down, and a third replica is added", || {
+        let file = write_spec(platform, &base, &image, "")?;
+        std::fs::write(&file, std::fs::read_to_string(&file)?.replacen("replicas: 2", "replicas: 3", 1))?;
+        refused(&platform.cli, &["apply", &file], "image-lookup-failed")?;
+        platform.cli.run(&["--yes", "apply", "--allow-stale-images", &file])?;
+        let version = platform.cli.run(&["exec", &format!("{SERVICE}/3"), "--", "cat", "/version"])?;
+        ensure!(version == "one\n", "it runs {version}");
+        Ok(())
+    })?;
+    remove_service(platform)?;
+    Ok(json!({}))
+}
+
+/// Deletes the images of a repository on a host, and their containers.
+fn lose_image(host: &Host, repository: &str) -> Result<()> {
+    host.unit_stop("muster-agent")?;
+    let ids = host.docker(&["images", "--quiet", repository], SOON)?;
+    for id in ids.lines().collect::<BTreeSet<_>>() {
+        for container in host.docker(&["ps", "-aq", "--filter", &format!("ancestor={id}")], SOON)?.lines() {
+            host.docker(&["rm", "--force", container], SOON)?;
+        }
+        host.docker(&["rmi", "--force", id], SOON)?;
+    }
+    host.unit_start("muster-agent")?;
+    ensure!(!ids.is_empty(), "{} has no {repository}", host.name());
+    Ok(())
 }
 
 fn password_is_hidden(platform: &Platform, hosts: &[Host]) -> Result<()> {
