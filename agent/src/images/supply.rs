@@ -183,7 +183,9 @@ async fn pull_from(
     if architecture != native_architecture() {
         docker.take_away(&pulled).await.ok();
         let detail = format!("the image is {architecture}, the host is {}", native_architecture());
-        return Err(failed(ProblemCode::WrongArchitecture, detail));
+        let code =
+            if architecture.is_empty() { ProblemCode::Incomplete } else { ProblemCode::WrongArchitecture };
+        return Err(failed(code, detail));
     }
     docker.tag_image(&pulled, tag).await.map_err(unusable)
 }

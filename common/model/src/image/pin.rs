@@ -101,6 +101,8 @@ pub enum ProblemCode {
     NotBuilt,
     /// No host has it, and no registry is asked for it.
     NotPushed,
+    /// Docker's containerd store skipped a layer of the pull (moby/moby#49784). Agents report this only as text.
+    Incomplete,
 }
 
 impl ImageProblem {
@@ -132,6 +134,9 @@ impl fmt::Display for ImageProblem {
             ProblemCode::Unreachable => write!(
                 f,
                 "{registry} cannot be reached ({detail}); check the hosts' access to it, or use `muster image push`"
+            ),
+            ProblemCode::Incomplete => f.write_str(
+                "Docker pulled it incompletely, because it has one of the layers in another compression; upgrade Docker, or use `muster image push` with a name that has no registry",
             ),
             ProblemCode::NotBuilt => {
                 f.write_str("no host has it; `muster image build` builds Muster's images, `muster image push` copies others")
