@@ -319,7 +319,9 @@ fn gc(platform: &Platform) -> Result<Value> {
 
 /// Pushes seven builds of one service, as `muster deploy` names them.
 fn push_builds(platform: &Platform, maker: &Host) -> Result<Vec<String>> {
-    let names: Vec<String> = (1..=7).map(|number| format!("{DEPLOY_REGISTRY}/spare:{number:012x}")).collect();
+    let run = platform.status()?.index.0;
+    let names: Vec<String> =
+        (1..=7).map(|number| format!("{DEPLOY_REGISTRY}/spare:{run:011x}{number}")).collect();
     for name in &names {
         let path = archive(platform, maker, name, 1)?;
         platform.cli.run(&["image", "push", &path.to_string_lossy()])?;
