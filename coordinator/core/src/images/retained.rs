@@ -11,7 +11,7 @@ use crate::state::{Service, State};
 #[must_use]
 pub fn retained(state: &State) -> BTreeSet<String> {
     let mut all = BTreeSet::from([WRITER_IMAGE.to_owned()]);
-    for (name, service) in state.services.iter() {
+    for (name, service) in &state.services {
         let served = service.served();
         let renderings =
             state.members.of(name).flat_map(|(_, member)| member.rendering.iter().chain(&member.pending));
