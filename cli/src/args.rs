@@ -371,6 +371,9 @@ pub struct ApplyArgs {
     /// Do not build Muster's own images where no host has them
     #[arg(long)]
     pub no_build: bool,
+    /// Apply even if an app's tag cannot be looked up; the app keeps its current image content
+    #[arg(long)]
+    pub allow_stale_images: bool,
     /// Return without waiting for the services
     #[arg(long)]
     pub detach: bool,

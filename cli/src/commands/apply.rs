@@ -42,6 +42,9 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
     if !plan.refusals.is_empty() {
         return Err(refuse(app, &file, &plan));
     }
+    if !args.allow_stale_images {
+        require_checked(&images)?;
+    }
     if !plan.changes.is_empty() && args.at.is_none() {
         confirm(console, app.globals.yes, Care::Disruptive, "Apply this plan?", "pass --at INDEX or --yes")?;
     }
@@ -69,6 +72,20 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
     let told = report(app, &plan, applied, &reached, trace.id());
     reached?;
     told.map(|()| Exit::Ok)
+}
+
+/// An apply that cannot see a new version of an app must not pass for its deployment.
+fn require_checked(images: &ImagePlan) -> Result<(), Failure> {
+    if images.unchecked.is_empty() {
+        return Ok(());
+    }
+    let services = images.unchecked.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
+    let message = format!(
+        "nothing was applied: cannot look up the image of {services} ({})",
+        images.warnings.join("; ")
+    );
+    let hint = "try again, or pass --allow-stale-images to apply the other changes and keep the current image content";
+    Err(Failure::new(Exit::Error, message).code("image-lookup-failed").hint(hint))
 }
 
 fn refuse(app: &App, file: &SpecFile, plan: &PlanView) -> anyhow::Error {
