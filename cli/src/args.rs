@@ -388,6 +388,9 @@ pub struct ApplyArgs {
     /// The services to wait for
     #[arg(long, value_enum, default_value = "all", conflicts_with = "detach")]
     pub wait: WaitFor,
+    /// Apply even if an app's tag cannot be looked up; the app keeps its current image content
+    #[arg(long)]
+    pub allow_stale_images: bool,
     /// Return without waiting for the services
     #[arg(long)]
     pub detach: bool,

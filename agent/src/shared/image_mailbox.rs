@@ -1,6 +1,6 @@
 //! Messages between the session and the image manager.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -14,20 +14,26 @@ use crate::container::image_names::listed;
 /// Offers that wait; others are made again by the coordinator.
 const OFFERS_MAX: usize = 16;
 /// So old the leader's word may be: it says it with each beat.
-const QUIET: Duration = Duration::from_secs(5);
-/// So old its list of images may be: it comes once a minute, and with the first beat of each session.
+const HEARD: Duration = Duration::from_secs(5);
+/// So old its list of images may be: it comes at least once a minute, and with the first beat of each session.
 const LISTED: Duration = Duration::from_secs(300);
+/// A pull without progress for this long is stalled. It continues, but the leader also arranges a copy.
+const STALLED: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct Papers {
     offers: BTreeMap<String, ImageOffer>,
-    quiet: Option<Instant>,
+    /// When the leader last responded.
+    heard: Option<Instant>,
+    quiet: bool,
     held: Option<Vec<HeldImage>>,
     needed: Vec<String>,
     /// When the leader said last what the platform needs.
     listed: Option<Instant>,
     /// By local tag: how far a pull is, or why it failed.
     progress: BTreeMap<String, String>,
+    /// By local tag of an image to pull: its last progress; absent after a failure.
+    pulls: BTreeMap<String, Option<Instant>>,
 }
 
 /// The desk.
@@ -84,7 +90,40 @@ impl ImageMailbox {
 
     /// Forgets the progress of images that are no longer missing.
     pub fn keep_progress(&self, is_missing: impl Fn(&str) -> bool) {
-        self.papers().progress.retain(|tag, _| is_missing(tag));
+        let mut papers = self.papers();
+        papers.progress.retain(|tag, _| is_missing(tag));
+        papers.pulls.retain(|tag, _| is_missing(tag));
+    }
+
+    /// An image has to be pulled. Its wait for a turn counts as time without progress.
+    pub fn expect_pull(&self, tag: &str) {
+        self.papers().pulls.entry(tag.to_owned()).or_insert_with(|| Some(Instant::now()));
+    }
+
+    /// Whether the image is still missing and planned.
+    #[must_use]
+    pub fn expects_pull(&self, tag: &str) -> bool {
+        self.papers().pulls.contains_key(tag)
+    }
+
+    /// Records progress, which does not undo an earlier failure.
+    pub fn pull_advanced(&self, tag: &str) {
+        if let Some(Some(last)) = self.papers().pulls.get_mut(tag) {
+            *last = Instant::now();
+        }
+    }
+
+    /// Records a failure.
+    pub fn pull_failed(&self, tag: &str) {
+        self.papers().pulls.insert(tag.to_owned(), None);
+    }
+
+    /// The local tags whose pull has failed or makes no progress.
+    #[must_use]
+    pub fn stalled(&self) -> BTreeSet<String> {
+        let papers = self.papers();
+        let stalled = papers.pulls.iter().filter(|(_, last)| last.is_none_or(|at| at.elapsed() >= STALLED));
+        stalled.map(|(tag, _)| tag.clone()).collect()
     }
 
     /// The progress of missing images, by local tag.
@@ -95,7 +134,8 @@ impl ImageMailbox {
 
     /// The leader says whether an operation runs.
     pub fn leader_says(&self, quiet: bool) {
-        self.papers().quiet = quiet.then(Instant::now);
+        let mut papers = self.papers();
+        (papers.heard, papers.quiet) = (Some(Instant::now()), quiet);
     }
 
     /// The leader says which images the platform needs, on whatever host; nothing = it does not say it this time.
@@ -107,19 +147,24 @@ impl ImageMailbox {
         }
     }
 
-    /// What it said since this was asked last.
+    /// The leader's latest list.
     #[must_use]
-    pub fn take_needed(&self) -> Vec<String> {
-        std::mem::take(&mut self.papers().needed)
+    pub fn needed(&self) -> Vec<String> {
+        self.papers().needed.clone()
     }
 
-    /// The leader said a moment ago that no operation runs, and lately what the platform needs. After a restart, or long
-    /// without a leader, what is known here of other hosts' needs is too old to remove anything by it.
+    /// Whether no operation is open.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
+        self.papers().quiet
+    }
+
+    /// Whether the leader responds, and its list is recent enough to remove images by it.
+    #[must_use]
+    pub fn is_informed(&self) -> bool {
         let papers = self.papers();
         let listed = papers.listed.is_some_and(|at| at.elapsed() < LISTED);
-        listed && papers.quiet.is_some_and(|at| at.elapsed() < QUIET)
+        listed && papers.heard.is_some_and(|at| at.elapsed() < HEARD)
     }
 
     /// Notes which images are here; whether that is news.
@@ -162,15 +207,15 @@ mod tests {
     }
 
     #[test]
-    fn without_a_word_of_the_leader_it_is_not_quiet() {
+    fn removal_needs_the_leaders_list() {
         let desk = ImageMailbox::default();
-        assert!(!desk.is_quiet());
+        assert!(!desk.is_informed());
         desk.leader_says(true);
         desk.leader_needs(Vec::new());
-        assert!(!desk.is_quiet(), "what other hosts need is not known yet");
+        assert!(!desk.is_informed(), "what other hosts need is not known yet");
         desk.leader_needs(vec!["app:1".to_owned()]);
-        assert!(desk.is_quiet());
+        assert!(desk.is_informed());
         desk.leader_says(false);
-        assert!(!desk.is_quiet());
+        assert!(desk.is_informed() && !desk.is_quiet());
     }
 }

@@ -58,12 +58,18 @@ impl Content {
     /// `docker image prune`.
     #[must_use]
     pub fn local_tag(&self, image: &str) -> Option<String> {
-        let digits: String = self.id()?.trim_start_matches("sha256:").chars().take(20).collect();
+        let digits = tag_digits(self.id()?);
         let name = Reference::parse(image);
         let last = name.path.rsplit('/').next().unwrap_or(name.path);
         let tag: String = name.tag.chars().take(64).collect();
         Some(format!("{PINNED_PREFIX}{last}:{tag}-{digits}"))
     }
+}
+
+/// The digits of a digest or fingerprint with which its [local tags](Content::local_tag) end.
+#[must_use]
+pub fn tag_digits(id: &str) -> String {
+    id.trim_start_matches("sha256:").chars().take(20).collect()
 }
 
 /// Why an image cannot be had.
@@ -95,6 +101,8 @@ pub enum ProblemCode {
     NotBuilt,
     /// No host has it, and no registry is asked for it.
     NotPushed,
+    /// Docker's containerd store skipped a layer of the pull (moby/moby#49784). Agents report this only as text.
+    Incomplete,
 }
 
 impl ImageProblem {
@@ -126,6 +134,9 @@ impl fmt::Display for ImageProblem {
             ProblemCode::Unreachable => write!(
                 f,
                 "{registry} cannot be reached ({detail}); check the hosts' access to it, or use `muster image push`"
+            ),
+            ProblemCode::Incomplete => f.write_str(
+                "Docker pulled it incompletely, because it has one of the layers in another compression; upgrade Docker, or use `muster image push` with a name that has no registry",
             ),
             ProblemCode::NotBuilt => {
                 f.write_str("no host has it; `muster image build` builds Muster's images, `muster image push` copies others")

@@ -1,6 +1,6 @@
 //! What the leader requests of an agent about images, and what the CLI learns from the responses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +56,9 @@ pub struct Inventory {
     pub names: BTreeMap<String, NamedImage>,
     /// What each member's container was created from.
     pub members: BTreeMap<MemberId, MemberImage>,
+    /// The local tags whose pull has failed or makes no progress.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stalled: BTreeSet<String>,
 }
 
 /// An image on a host.
@@ -125,6 +128,9 @@ pub struct ImagePlan {
     pub changes: Vec<crate::view::ChangeView>,
     /// Images that cannot be had now. Muster's own are listed here if they must be built.
     pub missing: BTreeMap<String, ImageProblem>,
+    /// Services that follow a tag whose lookup failed: an apply would leave them at their old content. `warnings` has the causes.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unchecked: BTreeSet<Name>,
     /// Other things that the operator should know.
     pub warnings: Vec<String>,
     /// Why the spec cannot be applied now.

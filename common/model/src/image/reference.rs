@@ -49,6 +49,18 @@ impl<'a> Reference<'a> {
         self.path.strip_prefix(OWN_NAMESPACE).filter(|_| self.host() == DOCKER_HUB)
     }
 
+    /// Whether it is in [`super::DEPLOY_REGISTRY`].
+    #[must_use]
+    pub fn is_deployed(&self) -> bool {
+        self.registry == Some(super::DEPLOY_REGISTRY)
+    }
+
+    /// Whether it is a tag under which new code can be published: not a name derived from content, nor one of Muster's own.
+    #[must_use]
+    pub fn is_movable(&self) -> bool {
+        self.suffix.is_none() && !self.is_deployed() && self.own_name().is_none()
+    }
+
     /// Registry and full path, such as `docker.io/library/nginx`.
     #[must_use]
     pub fn repository(&self) -> String {

@@ -29,10 +29,12 @@ pub fn has_served(row: &Service, revision: Revision) -> Option<bool> {
 /// Whether a rollback to this revision changes anything.
 #[must_use]
 pub fn differs(state: &State, name: &Name, to: Revision, scope: Scope) -> bool {
-    let found = state.services.get(name).zip(state.restored(name, to, scope));
-    found.is_some_and(|(row, spec)| {
-        spec != *row.spec || row.pins.replaced(to) != row.pins.replaced(row.revision)
-    })
+    let Some(row) = state.services.get(name) else { return false };
+    let changes_spec = match scope {
+        Scope::Image => row.spec_at(to).is_some_and(|spec| spec.image() != row.spec.image()),
+        _ => state.restored(name, to, scope).is_some_and(|spec| spec != *row.spec),
+    };
+    changes_spec || row.pins.replaced(to) != row.pins.replaced(row.revision)
 }
 
 /// The newest revision up to `newest` that served, was not rolled back, and differs from the present one.

@@ -4,6 +4,8 @@
 
 mod copies;
 pub(crate) mod pinning;
+mod pulled;
+mod retained;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -15,6 +17,8 @@ use muster_model::spec::ImageSettings;
 
 pub use copies::{CopyOrder, copies};
 pub use pinning::{Adoption, adopt, is_lost};
+pub use pulled::unrecorded_pulls;
+pub use retained::retained;
 pub use survey::{Origin, Survey};
 
 use crate::facts::copies::users;
@@ -24,6 +28,9 @@ use crate::state::{Member, Rendering, State, login_secret};
 #[must_use]
 pub fn sources(state: &State, settings: &ImageSettings, repository: &str) -> Vec<PullSource> {
     let name = Reference::parse(repository);
+    if name.is_deployed() {
+        return Vec::new();
+    }
     let of_registry = settings.mirrors.iter().filter(|(host, _)| canonical_registry(host) == name.host());
     let mirrors =
         of_registry.flat_map(|(_, mirrors)| mirrors).map(|mirror| format!("{mirror}/{}", name.path));

@@ -45,7 +45,7 @@ impl Survey {
         images.any(|image| image.fingerprint == fingerprint)
     }
 
-    fn images(&self) -> impl Iterator<Item = &LocalImage> {
+    pub(super) fn images(&self) -> impl Iterator<Item = &LocalImage> {
         self.0.values().flat_map(|inventory| &inventory.images)
     }
 
@@ -77,6 +77,9 @@ impl Survey {
     pub fn origin(&self, settings: &ImageSettings, image: &str, pinned: Option<&Content>) -> Origin {
         let name = Reference::parse(image);
         let missing = |code| Origin::Missing(ImageProblem::local(code));
+        if name.is_deployed() {
+            return self.named(image).map_or_else(|| missing(ProblemCode::NotPushed), Origin::Known);
+        }
         let repository = match (name.own_name(), &settings.registry) {
             (None, _) => Some(name.repository()),
             (Some(own), Some(registry)) => Some(format!("{registry}/{own}")),

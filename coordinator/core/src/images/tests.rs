@@ -17,7 +17,9 @@ use crate::plan::{published, secret_names};
 use crate::query::image_review::*;
 use crate::state::OperationKind;
 use crate::state::command::{Command, CommandKind};
-use crate::state::format::{PINS_FORMAT, decode_command, decode_state, encode_command, encode_state};
+use crate::state::format::{
+    FORMAT_4, PINS_FORMAT, decode_command, decode_state, encode_command, encode_state,
+};
 use crate::tests::{World, all_ready, host_id, name, spec};
 
 const APP: &str = "registry.example/shop:1";
@@ -96,6 +98,7 @@ fn survey(state: &State, image: &str, hosts: &[(Option<char>, Option<char>)]) ->
                 .members_on(&host)
                 .filter_map(|(member, _)| Some((member, container((*runs)?))))
                 .collect(),
+            ..Inventory::default()
         };
         (host, inventory)
     };
@@ -156,6 +159,22 @@ fn new_content_under_a_tag_is_one_revision_that_can_be_rolled_back() {
 }
 
 #[test]
+fn hosts_keep_the_current_and_the_previous_content_and_the_drill_writer() {
+    let mut world = running_web(3);
+    pin_all(&mut world, &pulled('a'));
+    for digit in ['b', 'c'] {
+        world.must(apply_pinned(web(), "web", APP, pulled(digit)));
+        world.run_for(Millis::seconds(60));
+    }
+    let kept = retained(&world.state);
+    assert_eq!(
+        ['a', 'b', 'c'].map(|digit| kept.contains(&pulled(digit).local_tag(APP).unwrap())),
+        [false, true, true]
+    );
+    assert!(kept.contains(APP) && kept.contains(crate::kinds::WRITER_IMAGE));
+}
+
+#[test]
 fn a_later_change_of_the_spec_keeps_the_content() {
     let mut world = running_web(3);
     pin_all(&mut world, &pulled('a'));
@@ -181,12 +200,14 @@ fn apps_follow_their_tag_and_databases_wait_for_a_request() {
         registry: "registry.example".to_owned(),
         detail: String::new(),
     };
-    let plan = reviewed(&world, &Survey::default(), &Err(down));
+    let plan = reviewed(&world, &Survey::default(), &Err(down.clone()));
+    assert_eq!(plan.unchecked, [name("web")].into());
     assert_eq!((plan.changes.len(), plan.warnings.len(), plan.refusals.len(), plan.pins.len()), (0, 1, 0, 0));
 
     let mut world = World::with_postgres();
     upgrade(&mut world, 3);
     pin_all(&mut world, &local('a'));
+    assert!(reviewed(&world, &Survey::default(), &Err(down)).unchecked.is_empty());
     let plan = reviewed(&world, &Survey::default(), &Ok(local('b')));
     assert!(plan.changes.is_empty() && plan.pins.is_empty());
     assert!(
@@ -243,6 +264,26 @@ fn docker_hub_is_never_asked_for_own_or_pushed_images() {
 }
 
 #[test]
+fn a_deployed_image_comes_only_from_the_hosts() {
+    let (image, settings) = ("deploy.invalid/web:0123456789ab", ImageSettings::default());
+    let mut world = World::new(3);
+    upgrade(&mut world, 3);
+    let deployed = spec(json!({ "web": { "kind": "app", "image": image, "replicas": 3 } }));
+    world.must(apply_pinned(deployed, "web", image, local('a')));
+    world.run_until("ready", |state| state.members.len() == 3 && all_ready(state));
+    let hosts = survey(&world.state, image, &[(Some('a'), None), (None, None)]);
+    assert_eq!(hosts.origin(&settings, image, None), Origin::Known(local('a')));
+    for absent in ["deploy.invalid/web:1", &format!("deploy.invalid/web@{}", id('a'))] {
+        assert_eq!(
+            hosts.origin(&settings, absent, None),
+            Origin::Missing(ImageProblem::local(ProblemCode::NotPushed))
+        );
+    }
+    assert!(sources(&world.state, &settings, "deploy.invalid/web").is_empty());
+    assert!(copies(&world.state, &hosts)[0].tags.contains(image));
+}
+
+#[test]
 fn the_latest_push_decides_where_hosts_differ() {
     let mut survey =
         survey(&State::default(), APP, &[(Some('b'), None), (Some('a'), None), (Some('b'), None)]);
@@ -288,6 +329,43 @@ fn own_images_are_copied_to_a_host_that_joins_and_an_apps_only_to_its_members() 
         let orders = copies(&world.state, &survey(&world.state, image, &one_has_it));
         assert_eq!((orders.len(), &orders[0].from, orders[0].to.len()), (1, &vec![host_id(1)], hosts));
         assert_eq!(orders[0].tags.contains(image), image == POSTGRES);
+    }
+}
+
+#[test]
+fn a_failed_pull_gets_a_copy_of_the_content_that_was_recorded() {
+    let mut world = running_web(3);
+    pin_all(&mut world, &pulled('d'));
+    let tag = pulled('d').local_tag(APP).unwrap();
+    let hosts = |first, second, stalled: bool| {
+        let mut survey = survey(&world.state, APP, &[first, second, (None, None)]);
+        for image in survey.0.values_mut().flat_map(|inventory| &mut inventory.images) {
+            image.digests.push(id('d'));
+        }
+        survey.0.get_mut(&host_id(3)).unwrap().stalled.extend(stalled.then(|| tag.clone()));
+        survey
+    };
+    let (a, b) = ((None, Some('a')), (None, Some('b')));
+    let (pulling, failed, disputed, changed) =
+        (hosts(a, a, false), hosts(a, a, true), hosts(a, b, true), hosts(b, b, true));
+    let not_run = hosts((Some('b'), None), (None, None), true);
+    assert!(unrecorded_pulls(&world.state, &failed).is_empty(), "0.2 cannot read the command");
+    world.must(CommandKind::RaiseFormat { to: FORMAT_4 });
+    assert!([&disputed, &not_run].iter().all(|survey| unrecorded_pulls(&world.state, survey).is_empty()));
+    assert!(copies(&world.state, &failed).is_empty());
+    let records = [&failed, &changed].map(|survey| unrecorded_pulls(&world.state, survey));
+    for record in records.into_iter().flatten() {
+        world.must(CommandKind::RecordPull(record));
+    }
+    let (from, to) = (vec![host_id(1), host_id(2)], [host_id(3)].into());
+    assert_eq!(
+        copies(&world.state, &failed),
+        [CopyOrder { fingerprint: id('a'), tags: [tag].into(), from, to }]
+    );
+    for survey in [pulling, disputed, changed] {
+        assert!(
+            copies(&world.state, &survey).is_empty() && unrecorded_pulls(&world.state, &survey).is_empty()
+        );
     }
 }
 

@@ -125,6 +125,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         }
         Kind::Deploy { pins, commits } => revisions::deploy(state, pins, commits, meta)?,
         Kind::Grant { key_digest, grant, .. } => security::grant(state, key_digest, grant),
+        Kind::RecordPull(pulled) => images::record_pull(state, pulled)?,
         Kind::RaiseFormat { to } => raise_format(state, *to, meta),
         Kind::RemoveRegistryLogin { registry } => images::remove_login(state, registry)?,
         Kind::Service { service, seen, acts } => act_on_one(state, *seen, service, acts, meta)?,

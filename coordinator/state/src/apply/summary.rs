@@ -37,6 +37,7 @@ pub fn of(what: &Kind) -> String {
             "let {name} deploy {}",
             Vec::from_iter(grant.services.iter().map(|it| it.as_str())).join(", ")
         ),
+        Kind::RecordPull(pulled) => format!("record the pulled image of service {}", pulled.service),
         Kind::RaiseFormat { to } => format!("raise the state format to {to}"),
         Kind::RemoveRegistryLogin { registry } => format!("log out of registry {registry}"),
         Kind::ApplySpec { spec, yaml, at, .. } | Kind::ApplyPinnedSpec { spec, yaml, at, .. } => {

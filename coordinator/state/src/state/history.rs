@@ -88,7 +88,9 @@ impl History {
     /// Whether a later rollback returned to an earlier revision.
     #[must_use]
     pub fn is_reverted(&self, revision: Revision) -> bool {
-        self.revisions().any(|later| later > revision && self.restores(later).is_some_and(|to| to < revision))
+        self.records
+            .range(revision.next()..)
+            .any(|(_, later)| matches!(later.cause, RevisionCause::Rollback { to } if to < revision))
     }
 
     /// Adds the newest record. Without a commit, it takes that of an earlier one with the same image.
