@@ -9,14 +9,34 @@ use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
-use std::{env, fs};
+use std::time::{Duration, Instant};
+use std::{env, fs, process, thread};
 
-use protocol::{ENV_FILE, EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, PREFIX};
+use protocol::{ENV_FILE, EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, IDLE, PREFIX};
+
+/// An idle container exits after this time without a command, so that none remains if the leader fails before sending one.
+const IDLE_LIMIT: Duration = Duration::from_secs(60);
 
 fn main() -> ExitCode {
+    if env::args_os().nth(1).is_some_and(|first| first == IDLE) {
+        idle();
+        return ExitCode::SUCCESS;
+    }
     let (code, message) = launch();
     eprintln!("{PREFIX}{message}");
     ExitCode::from(code)
+}
+
+fn idle() {
+    let mut used = Instant::now();
+    while used.elapsed() < IDLE_LIMIT {
+        thread::sleep(Duration::from_secs(1));
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let mut processes = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+        if processes.any(|id| id != 1 && id != process::id()) {
+            used = Instant::now();
+        }
+    }
 }
 
 /// Returns only on failure, with the exit code and a message.

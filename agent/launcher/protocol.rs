@@ -11,3 +11,5 @@ pub const EXIT_FAILED: u8 = 125;
 pub const EXIT_NOT_EXECUTABLE: u8 = 126;
 /// Exit code if the program does not exist.
 pub const EXIT_NOT_FOUND: u8 = 127;
+/// In place of a program: keep the container running while it has other processes.
+pub const IDLE: &str = "--muster-idle";

@@ -55,7 +55,7 @@ pub fn apply(
     let options = &member.rendered.options;
     let setup = Setup {
         user: options.user.is_some().then_some(user),
-        launcher: !options.secret_env.is_empty(),
+        launcher: options.needs_launcher(),
         lenders: options.shared_volumes.iter().map(|shared| shared.owner).collect(),
     };
     wanted.labels.extend(setup.labels());
@@ -70,7 +70,10 @@ pub fn apply(
         host_mounts: Vec::new(),
     };
     if setup.launcher || options.entrypoint.is_some() {
-        let argv = command_line(options.entrypoint.as_deref(), &wanted.command, image);
+        let argv = match options.idle {
+            true => vec![protocol::IDLE.to_owned()],
+            false => command_line(options.entrypoint.as_deref(), &wanted.command, image),
+        };
         if argv.is_empty() {
             return Err("the image has no default command; set `command`".to_owned());
         }
@@ -110,7 +113,8 @@ impl Sources {
 }
 
 /// The program and its arguments, by Docker's rules: a command replaces the image's, and an entrypoint clears it.
-fn command_line(entrypoint: Option<&[String]>, command: &[String], image: &ImageConfig) -> Vec<String> {
+#[must_use]
+pub fn command_line(entrypoint: Option<&[String]>, command: &[String], image: &ImageConfig) -> Vec<String> {
     let entrypoint = entrypoint.map(|words| if words == [""] { &[] } else { words });
     let inherits = command.is_empty() && entrypoint.is_none_or(<[String]>::is_empty);
     [entrypoint.unwrap_or(&image.entrypoint), if inherits { &image.command } else { command }].concat()
@@ -164,6 +168,15 @@ mod tests {
         ] {
             assert_eq!(command_line(entrypoint.as_deref(), &words(command), &image()), words(expected));
         }
+    }
+
+    #[test]
+    fn an_idle_container_runs_nothing_of_its_image() {
+        let mut member = fixtures::member(1);
+        member.rendered.options.idle = true;
+        let (_, wanted) = containers(&member);
+        assert_eq!(wanted.deviations.entrypoint, Some(words(launcher::PATH)));
+        assert_eq!(wanted.command, [protocol::IDLE]);
     }
 
     #[test]

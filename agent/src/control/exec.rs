@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::container::runtime::{Input, Output, Program, Size};
+use crate::container::{options, profile};
 use crate::shared::{Shared, side_channel};
 use crate::state::identity_dir::Link;
 
@@ -112,7 +113,8 @@ async fn run(
     stop: &CancellationToken,
 ) -> Result<i64, String> {
     let target = shared.target(MemberId(request.member));
-    let argv = target.command(&request.argv);
+    let argv = if request.main { after_entrypoint(shared, request).await? } else { request.argv.clone() };
+    let argv = target.command(&argv);
     let container = target.container.ok_or("the member has no container on this host")?;
     let program = Program { argv, terminal: request.terminal.map(size_of), input: request.input };
     let (to, mut from) = mpsc::channel(QUEUE);
@@ -141,10 +143,22 @@ async fn run(
     };
     let begun = Instant::now();
     let (ended, ()) = tokio::join!(shared.runtime.converse(&container, &program, input, to), pass_on);
+    if request.main && ended.is_err() {
+        // The leader that would remove the container may have failed, and the command may ignore SIGHUP.
+        shared.runtime.signal(&container, "SIGTERM").await.ok();
+    }
     if begun.elapsed() >= LIFE {
         return Err(format!("terminated at the time limit of {} hours", LIFE.as_secs() / 3600));
     }
     ended.map_err(|error| error.to_string())
+}
+
+/// The command as `docker run` would start it in the member's image.
+async fn after_entrypoint(shared: &Shared, request: &ProgramRequest) -> Result<Vec<String>, String> {
+    let (plan, member) = shared.planned(MemberId(request.member)).ok_or("the container was removed")?;
+    let image = profile::container(&plan, &member, &shared.places(member.member), false).image;
+    let image = shared.runtime.image_config(&image).await.map_err(|error| error.to_string())?;
+    Ok(options::command_line(member.rendered.options.entrypoint.as_deref(), &request.argv, &image))
 }
 
 #[cfg(test)]

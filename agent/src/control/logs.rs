@@ -1,4 +1,4 @@
-//! Serves requests for a member's logs or the host's bundle, in bounded chunks that never delay a heartbeat.
+//! Serves requests for a member's logs, the members' usage or the host's bundle, in bounded chunks that never delay a heartbeat.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -13,12 +13,13 @@ use muster_runtime::telemetry::recent::now_ns;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::container::runtime::LogRange;
+use crate::container::runtime::{LogEntry, LogRange};
 use crate::shared::Shared;
+use crate::telemetry::Cgroups;
 use crate::telemetry::logs::query::Search;
 
 /// Readers at the same time.
-const READERS_MAX: usize = 8;
+const READERS_MAX: usize = 32;
 /// Lines of the past.
 const TAIL_MAX: u32 = 10_000;
 /// Bytes in one message.
@@ -32,13 +33,14 @@ pub struct Readers {
     group: TaskGroup,
     out: mpsc::Sender<LogChunk>,
     open: BTreeMap<u64, CancellationToken>,
+    cgroups: Arc<Cgroups>,
 }
 
 impl Readers {
     /// None yet; chunks go to `out`.
     #[must_use]
-    pub const fn new(shared: Arc<Shared>, group: TaskGroup, out: mpsc::Sender<LogChunk>) -> Self {
-        Self { shared, group, out, open: BTreeMap::new() }
+    pub fn new(shared: Arc<Shared>, group: TaskGroup, out: mpsc::Sender<LogChunk>) -> Self {
+        Self { shared, group, out, open: BTreeMap::new(), cgroups: Arc::default() }
     }
 
     /// Begins, or ends, reading.
@@ -56,10 +58,12 @@ impl Readers {
             (self.open.len() >= READERS_MAX).then(|| "too many log streams on this host".to_owned());
         self.open.insert(request.request, token.clone());
         let (shared, out, request) = (Arc::clone(&self.shared), self.out.clone(), request.clone());
+        let cgroups = Arc::clone(&self.cgroups);
         self.group.spawn("logs", OnError::Log, async move {
             let reading = async {
                 let done = match refusal {
                     Some(refusal) => Err(refusal),
+                    None if request.usage => usage(&shared, &cgroups).await,
                     None => read(&shared, &out, &request).await,
                 };
                 let last = done.unwrap_or_else(|error| LogChunk { error, ..LogChunk::default() });
@@ -70,6 +74,11 @@ impl Readers {
             Ok::<_, Infallible>(())
         });
     }
+}
+
+async fn usage(shared: &Shared, cgroups: &Cgroups) -> Result<LogChunk, String> {
+    let json = serde_json::to_vec(&cgroups.measure(shared).await).map_err(|error| error.to_string())?;
+    Ok(LogChunk { data: json.into(), ..LogChunk::default() })
 }
 
 async fn read(
@@ -96,12 +105,24 @@ async fn read(
     }
     let container = shared.target(MemberId(request.member)).container;
     let container = container.ok_or("the member has no container on this host")?;
-    let mut lines = if request.since_ms == 0 {
+    let mut lines = if request.since_ms == 0 && !request.timestamps {
         shared.runtime.logs(&container, tail, request.follow)
     } else {
-        let since = now_ns().saturating_sub(request.since_ms.saturating_mul(1_000_000));
+        let since = match (request.after_ns, request.since_ms) {
+            (0, 0) => 0,
+            (0, age) => now_ns().saturating_sub(age.saturating_mul(1_000_000)),
+            (after, _) => after.saturating_add(1),
+        };
         let range = LogRange { since, tail: Some(tail), follow: request.follow };
-        shared.runtime.log_entries(&container, range).map_ok(|entry| entry.data).boxed()
+        // Docker divides a long line into several entries.
+        let mut at_start = true;
+        let text = move |entry: LogEntry| match std::mem::replace(&mut at_start, entry.data.ends_with(b"\n"))
+            && request.timestamps
+        {
+            true => Bytes::from([format!("{} ", entry.at).as_bytes(), &entry.data[..]].concat()),
+            false => entry.data,
+        };
+        shared.runtime.log_entries(&container, range).map_ok(text).boxed()
     };
     let mut sent = 0;
     while let Some(part) = lines.next().await {

@@ -97,7 +97,7 @@ async fn provide(
     }
     let secrets = Arc::clone(&shared.state().secrets);
     shared.files.sync_as(member, Some(user), &secrets).map_err(files)?;
-    if !member.rendered.options.secret_env.is_empty() {
+    if member.rendered.options.needs_launcher() {
         shared.files.write_variables(member, user, &secrets).map_err(files)?;
         let installed = launcher::install(&shared.sources(member.member).launcher);
         installed.map_err(|error| setup(format!("cannot install the launcher: {error}")))?;

@@ -10,6 +10,7 @@ pub mod traces;
 
 pub use counters::Counters;
 pub use inbox::{Batch, Inbox};
+pub(crate) use metrics::Cgroups;
 
 use std::convert::Infallible;
 use std::future::Future;

@@ -111,6 +111,8 @@ impl HostPlan {
         let inherits = self.members.iter().any(|member| member.inherits.is_some());
         let needed = needed.chain(inherits.then_some(QUARANTINE_FEATURE));
         let ledger = self.members.iter().any(|member| member.rendered.has_ledger()).then_some(LEDGER_FEATURE);
+        let idle = self.members.iter().any(|member| member.rendered.options.idle);
+        let needed = needed.chain(idle.then_some(COMMANDS_FEATURE));
         needed.chain(setup).chain(ledger).find(|needed| !features.iter().any(|feature| feature == needed))
     }
 }

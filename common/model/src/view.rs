@@ -17,12 +17,14 @@ mod per_host;
 mod plan_section;
 mod secret;
 mod standby;
+mod top;
 
 pub use major_upgrade::*;
 pub use per_host::*;
 pub use plan_section::*;
 pub use secret::*;
 pub use standby::*;
+pub use top::*;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -377,6 +379,7 @@ pub fn operation_name(kind: &str) -> &str {
         "etcd-begin-anew" => "etcd-quorum-recovery",
         "etcd-made-anew" => "etcd-recreate",
         "mend-slots" => "repair-hash-slots",
+        "recall" => "data-restore",
         other => other,
     }
 }

@@ -53,8 +53,14 @@ impl Leader {
         let (member, host) = found.ok_or_else(|| unavailable("is not running"))?;
         let mut expected = self.parts.programs.expect(&host);
         let argv = vec![BACKUP_SERVICE.to_owned(), command.to_owned()];
-        let start =
-            ProgramRequest { request: expected.number, member: member.0, argv, terminal: None, input: true };
+        let start = ProgramRequest {
+            request: expected.number,
+            member: member.0,
+            argv,
+            terminal: None,
+            input: true,
+            main: false,
+        };
         if !self.parts.sessions.send(&host, to_agent::Message::Program(start)) {
             return Err(unavailable("is on a host whose agent is not connected"));
         }

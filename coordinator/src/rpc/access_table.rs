@@ -29,6 +29,8 @@ pub const ROWS: &[(&str, Rule)] = &[
     ("/muster.control.v1.Control/Events", READERS),
     ("/muster.control.v1.Control/Logs", OPERATORS),
     ("/muster.control.v1.Control/Exec", OPERATORS),
+    ("/muster.control.v1.Control/Run", OPERATORS),
+    ("/muster.control.v1.Control/Top", READERS),
     ("/muster.control.v1.Control/Tunnel", OPERATORS),
     ("/muster.control.v1.Control/SetScheduling", OPERATORS),
     ("/muster.control.v1.Control/RemoveHost", ADMINS),

@@ -18,9 +18,11 @@ mod pins;
 mod registries;
 mod requested;
 mod restore;
+mod run;
 mod secrets;
 mod stored_logs;
 mod streams;
+mod top;
 mod traces;
 mod tunnel;
 
@@ -213,6 +215,7 @@ impl Control for Controls {
     type EventsStream = Views;
     type LogsStream = Lines;
     type ExecStream = Outputs;
+    type RunStream = Outputs;
     type TunnelStream = tunnel::Frames;
     type AuditStream = Views;
     type SaveSnapshotStream = Snapshot;
@@ -332,6 +335,14 @@ impl Control for Controls {
     async fn exec(&self, request: Request<Streaming<pb::ExecInput>>) -> Result<Response<Outputs>, Status> {
         let (actor, role) = (actor(&request)?, access::identity(&request)?.role);
         self.run_inside(actor, role, request.into_inner()).await
+    }
+
+    async fn run(&self, request: Request<Streaming<pb::ExecInput>>) -> Result<Response<Outputs>, Status> {
+        self.run_one_off(actor(&request)?, request.into_inner()).await
+    }
+
+    async fn top(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::View>, Status> {
+        Ok(view(&self.usage(&request.get_ref().service).await?))
     }
 
     async fn tunnel(

@@ -62,12 +62,12 @@ fn expected(method: &str) -> Vec<Role> {
         (
             "muster.control.v1.Control",
             "Status" | "Plan" | "Events" | "Operation" | "Operations" | "Explain" | "WhatIf" | "Secrets"
-            | "Coordinators" | "Ca" | "Images" | "Net" | "PlanImages" | "Registries",
+            | "Coordinators" | "Ca" | "Images" | "Net" | "PlanImages" | "Registries" | "Top",
         ) => vec![Viewer, Operator, Admin],
         (
             "muster.control.v1.Control",
             "Logs" | "Exec" | "SetScheduling" | "StartOperation" | "SteerOperation" | "Conn" | "UpdateImage"
-            | "KeptData" | "Tunnel" | "RequestBackup",
+            | "KeptData" | "Tunnel" | "RequestBackup" | "Run",
         ) => vec![Operator, Admin],
         (
             "muster.control.v1.Control",

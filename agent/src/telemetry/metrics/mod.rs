@@ -16,7 +16,7 @@ use muster_runtime::metrics::{ListenAddress, Reply, serve};
 use muster_runtime::net::Listener;
 use tokio::sync::watch;
 
-use self::usage::Cgroups;
+pub use self::usage::Cgroups;
 use super::Context;
 use super::coordinators::Coordinators;
 

@@ -49,7 +49,7 @@ pub async fn of(context: &Context, cgroups: &Cgroups) -> String {
             );
             page.set("muster_agent_disk_free_bytes", "Free space on that disk.", fill.free as f64);
         }
-        for (slot, cgroup) in &members {
+        for (_, slot, cgroup) in &members {
             cgroup.add_to(&mut page, slot);
         }
         counters.add_to(&mut page);

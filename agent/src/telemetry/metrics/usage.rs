@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use muster_model::ids::Slot;
+use muster_model::ids::{MemberId, Slot};
+use muster_model::view::Usage;
 use muster_runtime::metrics::Page;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -16,6 +17,8 @@ use crate::shared::Shared;
 const ROOT: &str = "/sys/fs/cgroup";
 /// How long one scrape waits for Docker in all. Containers that are left out appear in a later scrape.
 const LOOKUPS_WITHIN: Duration = Duration::from_secs(2);
+/// The time over which `muster top` averages CPU use.
+const WINDOW: Duration = Duration::from_millis(500);
 /// Cgroup v1 reports the absence of a memory limit as a number near 2^63.
 const UNLIMITED: f64 = 1e18;
 
@@ -30,7 +33,7 @@ impl Cgroups {
         shared: &Shared,
         running: &[ContainerStatus],
         docker_up: bool,
-    ) -> Vec<(Slot, Cgroup)> {
+    ) -> Vec<(MemberId, Slot, Cgroup)> {
         let deadline = Instant::now() + LOOKUPS_WITHIN;
         let mut known = self.0.lock().await;
         known.retain(|id, _| running.iter().any(|container| container.id == *id));
@@ -44,8 +47,39 @@ impl Cgroups {
                 known.insert(container.id.clone(), cgroup);
             }
         }
-        running.iter().filter_map(|one| Some((one.slot.clone(), known.get(&one.id)?.clone()))).collect()
+        running
+            .iter()
+            .filter_map(|one| Some((one.member, one.slot.clone(), known.get(&one.id)?.clone())))
+            .collect()
     }
+
+    /// What the running members use now.
+    pub async fn measure(&self, shared: &Shared) -> BTreeMap<MemberId, Usage> {
+        let (docker_up, mut running) = {
+            let state = shared.state();
+            (state.engine.answering, state.seen.clone())
+        };
+        running.retain(ContainerStatus::running);
+        let members = self.of(shared, &running, docker_up).await;
+        let before: Vec<_> = members.iter().map(|(.., cgroup)| (cgroup.read().cpu, Instant::now())).collect();
+        tokio::time::sleep(WINDOW).await;
+        let measured = members.iter().zip(before).filter_map(|((member, _, cgroup), (cpu, at))| {
+            let now = cgroup.read();
+            let cores = (now.cpu? - cpu?) / at.elapsed().as_secs_f64();
+            Some((
+                *member,
+                Usage { cpu_millis: (cores * 1e3).round() as u32, memory_bytes: now.memory? as u64 },
+            ))
+        });
+        measured.collect()
+    }
+}
+
+/// CPU time in seconds, and memory and its limit in bytes, as far as they can be read.
+struct Reading {
+    cpu: Option<f64>,
+    memory: Option<f64>,
+    limit: Option<f64>,
 }
 
 /// The directories of one container.
@@ -71,8 +105,7 @@ impl Cgroup {
         }
     }
 
-    /// Adds the values that can be read.
-    pub fn add_to(&self, page: &mut Page, slot: &Slot) {
+    fn read(&self) -> Reading {
         let (cpu, used, inactive, limit) = match self {
             Self::V1 { cpu, memory } => (
                 number(cpu, "cpuacct.usage", "").map(|nanos| nanos / 1e9),
@@ -88,6 +121,12 @@ impl Cgroup {
             ),
         };
         let memory = used.map(|used| (used - inactive.unwrap_or_default()).max(0.0));
+        Reading { cpu, memory, limit }
+    }
+
+    /// Adds the values that can be read.
+    pub fn add_to(&self, page: &mut Page, slot: &Slot) {
+        let Reading { cpu, memory, limit } = self.read();
         for (name, help, value) in [
             ("muster_member_cpu_seconds_total", "CPU time of a member's container.", cpu),
             ("muster_member_memory_bytes", "Its memory, without the inactive file cache.", memory),

@@ -9,6 +9,8 @@ use crate::ids::{MemberId, Name};
 
 /// The agent feature that applies [`ContainerOptions`].
 pub const OPTIONS_FEATURE: &str = "container-options";
+/// The agent feature for [`ContainerOptions::idle`], log timestamps and usage requests.
+pub const COMMANDS_FEATURE: &str = "app-commands";
 
 /// The only capabilities that an agent adds to a container: those that entrypoints need to prepare files and switch users.
 pub const ALLOWED_CAPABILITIES: [&str; 9] = [
@@ -86,6 +88,9 @@ pub struct ContainerOptions {
     ///   applies no time limit. A program that does not exist or cannot be executed ends the run with code 127 or 126.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub run_once: bool,
+    /// The container runs no program of its image, and waits for the command of `muster run`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub idle: bool,
     /// Paths of the host. The container is not started while one of them is missing or must not be mounted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub host_mounts: Vec<HostMount>,
@@ -99,6 +104,12 @@ impl ContainerOptions {
     #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Whether the container starts through the agent's launcher.
+    #[must_use]
+    pub fn needs_launcher(&self) -> bool {
+        self.idle || !self.secret_env.is_empty()
     }
 
     /// Whether they need [`crate::host_mount::HOST_ACCESS_FEATURE`].

@@ -21,6 +21,12 @@ pub fn is_job(state: &State, name: &Name) -> bool {
     state.services.get(name).and_then(policy).is_some()
 }
 
+/// Whether a service is the temporary job of a `muster run`.
+#[must_use]
+pub fn is_one_off(service: &Service) -> bool {
+    policy(service).is_some_and(|job| job.one_off.is_some())
+}
+
 /// Whether a member is only kept for the log of a run that has ended. It uses no resources of its host.
 #[must_use]
 pub fn is_finished(state: &State, member: &Member) -> bool {

@@ -173,12 +173,12 @@ pub fn serving_family<'a>(state: &'a State, name: &'a Name) -> impl Iterator<Ite
     state.family(name).filter(move |(other, row)| *other == name || !policy_of(row).auxiliary)
 }
 
-/// Placed members of a service's children, by role. Auxiliary ones are no input of any rendering.
+/// Placed members of a service's children, by role. Auxiliary and one-off ones are no input of any rendering.
 #[must_use]
 pub fn child_peers(state: &State, service: &Name) -> BTreeMap<Name, Vec<Peer>> {
     state
         .children(service)
-        .filter(|(_, row)| !policy_of(row).auxiliary)
+        .filter(|(_, row)| !policy_of(row).auxiliary && !jobs::is_one_off(row))
         .filter_map(|(name, row)| Some((row.parent.as_ref()?.role.clone(), peers_of(state, name))))
         .collect()
 }

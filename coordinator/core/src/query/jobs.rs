@@ -68,6 +68,7 @@ fn detail(state: &State, name: &Name, service: &Service, now: Timestamp) -> Opti
     let next = match (&job.next, &policy.schedule) {
         (Some(next), _) => format!("next run in {} ({})", next.at.since(now), next.schedule),
         (None, Some(_)) => "its schedule is suspended".to_owned(),
+        (None, None) if policy.one_off.is_some() => "started by `muster run`".to_owned(),
         (None, None) if policy.before_rollout => "runs before each rollout".to_owned(),
         (None, None) => format!("runs with `muster service run {name}`"),
     };

@@ -20,7 +20,7 @@ pub use hosts::drain::stays;
 pub use hosts::maintenance::{refusal as maintenance_refusal, rests, waits as maintenance_waits};
 pub use hosts::publish::publish;
 pub use hosts::removal::{Release, release as release_host};
-pub use jobs::{launch_blocker, run_refusal};
+pub use jobs::{launch_blocker, one_off, run_refusal};
 pub use members::dependencies::awaited_prerequisite;
 pub use members::expand::kept_image;
 pub use members::retire::surplus_waits;

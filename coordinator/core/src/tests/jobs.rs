@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::runs::{images, is_at, members, with};
 use super::{World, host_id, name, spec};
-use crate::reconcile::{request_refusal, rests, rollback_of, run_refusal};
+use crate::reconcile::{one_off, request_refusal, rests, rollback_of, run_refusal};
 use crate::state::command::{Command, CommandKind, Verb};
 use crate::state::format::{decode_command, decode_state, encode_command, encode_state};
 use crate::state::{JobState, OperationKind, RunEnd, State};
@@ -378,4 +378,39 @@ fn a_job_avoids_a_host_without_a_mesh() {
     world.must(CommandKind::RunJob { service: name("web-tidy") });
     world.rounds(4);
     assert_eq!(world.host_of_first("web-tidy"), intact);
+}
+
+#[test]
+fn a_one_off_job_outlasts_a_rollout_and_is_removed_when_its_container_exits() {
+    let mut world = World::for_apps(2);
+    let app = |image| json!({ "web": { "kind": "app", "image": image } });
+    world.programs.exit = None;
+    world.apply_services(app("web:1"));
+    world.run_until("ready", |state| is_at(state, "web", "web:1", 1));
+    let (run, create) = one_off::create(&world.state, &name("web"), 7, true).unwrap();
+    world.must(create);
+    world.apply_services(app("web:2"));
+    world.run_until("updated", |state| is_at(state, "web", "web:2", 1));
+    assert!(one_off::started(&world.state, &run, world.state.at).unwrap().is_some());
+    assert_eq!(runs(&world), ["web:1"]);
+    let options = &members(&world.state, "web-run-7")[0].rendering.as_ref().unwrap().rendered.options;
+    assert!(options.idle && options.entrypoint == Some(Vec::new()));
+    assert_eq!(one_off::create(&world.state, &run, 8, false).unwrap_err().code(), "run-not-an-app");
+    world.programs.exit = Some(0);
+    world.run_until("removed", |state| !state.services.contains_key(&run));
+}
+
+#[test]
+fn a_one_off_job_has_the_serving_image_after_a_failed_migration() {
+    let mut world = migrated(&json!({}));
+    world.programs.exit = Some(1);
+    world.apply_services(migrating("web:2", &json!({})));
+    world.rounds(40);
+    world.programs.exit = None;
+    let (run, create) = one_off::create(&world.state, &name("web"), 7, false).unwrap();
+    world.must(create);
+    world.rounds(10);
+    assert_eq!(runs(&world), ["web:1", "web:2", "web:1"]);
+    world.must(one_off::remove(run.clone()));
+    world.run_until("removed", |state| !state.services.contains_key(&run));
 }

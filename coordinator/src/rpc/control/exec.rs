@@ -3,7 +3,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use muster_core::state::State;
 use muster_core::state::command::CommandKind;
+use muster_model::ids::{HostId, MemberId};
 use muster_proto::agents::{ProgramInput, ProgramOutput, ProgramRequest, TerminalSize, to_agent};
 use muster_proto::control as pb;
 use muster_runtime::tasks::OnError;
@@ -14,6 +16,8 @@ use tonic::{Response, Status, Streaming};
 
 use super::{Controls, Outputs, audited};
 use crate::cluster::group;
+use crate::leader::exec::ExecStreams;
+use crate::lifecycle::run::Parts;
 use crate::rpc::errors;
 
 /// Words of a program's command line, and their bytes in all.
@@ -22,9 +26,17 @@ const ARGV_LEN_MAX: usize = 4_096;
 /// Longest wait for the operator's first message, and for the agent's call.
 const FIRST: Duration = Duration::from_secs(5);
 /// Messages that wait for a slow reader.
-const QUEUE: usize = 16;
+pub(super) const QUEUE: usize = 16;
 
 impl Controls {
+    /// Redirects the caller to the leader, which has the sessions with the agents.
+    pub(super) fn require_sessions(&self) -> Result<(), Status> {
+        if !self.parts.consensus.watch_leadership().borrow().am_leader {
+            return Err(errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
+        }
+        Ok(())
+    }
+
     /// Runs a program inside a member; in the audit log before it begins.
     pub(super) async fn run_inside(
         &self,
@@ -32,41 +44,19 @@ impl Controls {
         role: muster_runtime::identity::Role,
         mut from: Streaming<pb::ExecInput>,
     ) -> Result<Response<Outputs>, Status> {
-        if !self.parts.consensus.watch_leadership().borrow().am_leader {
-            return Err(errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
-        }
+        self.require_sessions()?;
         let begin = first(&mut from).await?;
         let state = self.read().await?;
         let (member, host) = super::streams::member_in(&state, &begin.slot)?;
         super::backups::authorize_exec(&state, member, role, &begin.argv)?;
-        let away = || {
-            let name = state.host_name(&host);
-            Status::unavailable(format!(
-                "the agent on {name} is not connected; use `docker exec` on the host"
-            ))
-        };
         // The caller tries again, and each try that gets further is in the audit log.
         if !self.parts.sessions.views().contains_key(&host) {
-            return Err(away());
+            return Err(not_connected(&state, &host));
         }
         let words = audited(&begin.argv.join(" "));
         let action = format!("exec in {}: {words}", begin.slot);
         self.propose(actor, None, CommandKind::Audit { action }).await?;
-        let mut expected = self.parts.programs.expect(&host);
-        let request = ProgramRequest {
-            request: expected.number,
-            member: member.0,
-            argv: begin.argv,
-            terminal: begin.terminal.map(size),
-            input: begin.input,
-        };
-        if !self.parts.sessions.send(&host, to_agent::Message::Program(request)) {
-            return Err(away());
-        }
-        let Ok(Ok(line)) = tokio::time::timeout(FIRST, &mut expected.line).await else {
-            let what = "the agent did not confirm the start; the command may or may not have run";
-            return Err(Status::unknown(what));
-        };
+        let line = start(&self.parts, member, &host, pb::ExecBegin { run: None, ..begin }).await?;
         let (to, out) = mpsc::channel(QUEUE);
         let stop = self.parts.tasks.token();
         self.parts.tasks.spawn("program", OnError::Log, async move {
@@ -77,8 +67,38 @@ impl Controls {
     }
 }
 
+fn not_connected(state: &State, host: &HostId) -> Status {
+    let name = state.host_name(host);
+    Status::unavailable(format!("the agent on {name} is not connected; use `docker exec` on the host"))
+}
+
+/// Has the member's agent start the command.
+pub(super) async fn start(
+    parts: &Parts,
+    member: MemberId,
+    host: &HostId,
+    begin: pb::ExecBegin,
+) -> Result<ExecStreams, Status> {
+    let mut expected = parts.programs.expect(host);
+    let request = ProgramRequest {
+        request: expected.number,
+        member: member.0,
+        argv: begin.argv,
+        terminal: begin.terminal.map(size),
+        input: begin.input,
+        main: begin.run.is_some(),
+    };
+    if !parts.sessions.send(host, to_agent::Message::Program(request)) {
+        return Err(not_connected(&parts.replica.state(), host));
+    }
+    let line = tokio::time::timeout(FIRST, &mut expected.line).await.ok().and_then(Result::ok);
+    line.ok_or_else(|| {
+        Status::unknown("the agent did not confirm the start; the command may or may not have run")
+    })
+}
+
 /// What an operator wants to run.
-async fn first(from: &mut Streaming<pb::ExecInput>) -> Result<pb::ExecBegin, Status> {
+pub(super) async fn first(from: &mut Streaming<pb::ExecInput>) -> Result<pb::ExecBegin, Status> {
     let first = tokio::time::timeout(FIRST, from.message()).await;
     let first = first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first message"))??;
     let begin = first.and_then(|message| message.begin);
@@ -97,7 +117,7 @@ const fn size(said: pb::TerminalSize) -> TerminalSize {
 }
 
 /// Passes both ways until the program ends or one side is gone; the other one hears of it by the end of its stream.
-async fn join(
+pub(super) async fn join(
     mut operator: impl Stream<Item = Result<pb::ExecInput, Status>> + Unpin,
     mut from: impl Stream<Item = Result<ProgramOutput, Status>> + Unpin,
     to: mpsc::Sender<ProgramInput>,

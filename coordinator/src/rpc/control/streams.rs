@@ -7,8 +7,8 @@ use std::time::Duration;
 use muster_core::query::view::events;
 use muster_core::state::command::CommandKind;
 use muster_core::state::{AuditEntry, Phase, State};
-use muster_model::ids::{HostId, MemberId, Slot};
-use muster_model::plan::TELEMETRY_FEATURE;
+use muster_model::ids::{HostId, MemberId, Name, Slot};
+use muster_model::plan::{COMMANDS_FEATURE, TELEMETRY_FEATURE};
 use muster_model::view::AuditView;
 use muster_proto::agents::{LogChunk, LogRequest};
 use muster_proto::control as pb;
@@ -20,8 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
 use super::{Controls, Lines, Snapshot, Views, stored_logs};
-use crate::cluster::group;
-use crate::leader::sessions::{SessionView, json};
+use crate::leader::sessions::json;
 use crate::rpc::errors;
 
 /// Bytes of one message of a snapshot.
@@ -43,13 +42,25 @@ pub fn member_in(state: &State, slot: &str) -> Result<(MemberId, HostId), Status
     first_member_in(state, &parse_slot(slot)?, &[Phase::Active])
 }
 
+/// The name of a service that exists.
+pub fn service_in<'a>(state: &'a State, service: &str) -> Result<&'a Name, Status> {
+    let found = state.services.keys().find(|name| name.as_str() == service);
+    found.ok_or_else(|| {
+        Status::not_found(format!("there is no service `{service:.63}`; `muster status` lists them"))
+    })
+}
+
 fn parse_slot(slot: &str) -> Result<Slot, Status> {
     slot.parse().map_err(|_| Status::invalid_argument(format!("slot: expected SERVICE/NUMBER, not `{slot}`")))
 }
 
 fn first_member_in(state: &State, slot: &Slot, phases: &[Phase]) -> Result<(MemberId, HostId), Status> {
     let in_phase = |phase: &Phase| state.members.iter().find(|(_, m)| m.slot == *slot && m.phase == *phase);
-    let found = phases.iter().find_map(in_phase);
+    reachable(state, slot, phases.iter().find_map(in_phase).map(|(id, _)| *id))
+}
+
+fn reachable(state: &State, slot: &Slot, id: Option<MemberId>) -> Result<(MemberId, HostId), Status> {
+    let found = id.and_then(|id| Some((id, state.members.get(&id).filter(|member| member.slot == *slot)?)));
     let (id, member) = found.ok_or_else(|| Status::not_found(format!("there is no member in {slot}")))?;
     // "Unavailable" would be asked again, and blamed on the coordinators.
     if let Some(host) = state.hosts.get(&member.host).filter(|host| !host.is_attended()) {
@@ -59,7 +70,7 @@ fn first_member_in(state: &State, slot: &Slot, phases: &[Phase]) -> Result<(Memb
         );
         return Err(Status::failed_precondition(what));
     }
-    Ok((*id, member.host.clone()))
+    Ok((id, member.host.clone()))
 }
 
 /// The audit log as far as it is kept. Each line is written out when it is asked for: slow readers take little memory.
@@ -148,30 +159,46 @@ impl Controls {
     }
 
     pub(super) async fn member_logs(&self, request: pb::LogsRequest) -> Result<Response<Lines>, Status> {
-        if !self.parts.consensus.watch_leadership().borrow().am_leader {
-            return Err(errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
-        }
+        self.require_sessions()?;
         let tail = if request.tail == 0 { TAIL_MAX } else { request.tail.min(TAIL_MAX) };
         let selection = request.selection.unwrap_or_default();
         let ask = LogRequest { tail, since_ms: selection.since_ms, ..LogRequest::default() };
         let (state, slot) = (self.read().await?, parse_slot(&request.slot)?);
-        // During a start-first update, the new member's log is the one that explains a failure.
-        let (member, host) = match first_member_in(&state, &slot, &[Phase::Incoming, Phase::Active]) {
+        let found = match selection.live_member {
+            // During a start-first update, the new member's log is the one that explains a failure.
+            0 => first_member_in(&state, &slot, &[Phase::Incoming, Phase::Active]),
+            number => reachable(&state, &slot, Some(MemberId(number))),
+        };
+        let (member, host) = match found {
             _ if selection.stored => {
                 let ask = LogRequest { member: selection.member, ..ask };
                 return self.stored_logs(&state, &slot, ask, None).await.map(Response::new);
             }
             Err(cause) if selection.fall_back => {
+                let ask = LogRequest { member: selection.live_member, ..ask };
                 return self.stored_logs(&state, &slot, ask, Some(cause)).await.map(Response::new);
             }
             found => found?,
         };
-        let ask = LogRequest { member: member.0, follow: request.follow, ..ask };
+        // Not "unavailable": the client would retry that, and delay the other members' lines.
+        let away = || {
+            Status::failed_precondition(format!("the agent on {} is not connected", state.host_name(&host)))
+        };
+        let timestamps =
+            selection.live_member > 0 && self.agent_has(&host, COMMANDS_FEATURE).ok_or_else(away)?;
+        let after_ns = selection.after_ns;
+        let ask = LogRequest { member: member.0, follow: request.follow, timestamps, after_ns, ..ask };
         let (number, from) = self.ask_agent(&state, &host, ask)?;
         // What is followed may have nothing to say for hours.
         let first = (!request.follow).then_some(FIRST);
-        let header = request.selection.map(|_| Ok(stored_logs::header(String::new())));
+        let header =
+            request.selection.map(|_| Ok(pb::LogData { timestamps, ..stored_logs::header(String::new()) }));
         Ok(Response::new(Box::pin(tokio_stream::iter(header).chain(self.pass_on(number, from, first)))))
+    }
+
+    /// Whether a host's agent has a feature; absent if it is not connected.
+    pub(super) fn agent_has(&self, host: &HostId, feature: &str) -> Option<bool> {
+        self.parts.sessions.views().get(host).map(|session| session.features.iter().any(|has| has == feature))
     }
 
     fn ask_agent(
@@ -181,8 +208,7 @@ impl Controls {
         ask: LogRequest,
     ) -> Result<(u64, mpsc::Receiver<LogChunk>), Status> {
         let name = state.host_name(host);
-        let too_old = |session: &SessionView| !session.features.iter().any(|has| has == TELEMETRY_FEATURE);
-        if ask.since_ms > 0 && self.parts.sessions.views().get(host).is_some_and(too_old) {
+        if ask.since_ms > 0 && self.agent_has(host, TELEMETRY_FEATURE) == Some(false) {
             let text = format!("the agent on {name} is too old for --since; see `muster upgrade`");
             return Err(errors::refused_as("logs-agent-too-old", text));
         }

@@ -28,8 +28,8 @@ pub fn launch(state: &State, name: &Name, now: Timestamp) -> Result<Vec<Act>, Re
     let service = state.services.get(name).ok_or_else(unready)?;
     let (parent, policy) = service.parent.as_ref().zip(jobs::policy(service)).ok_or_else(unready)?;
     let owner = state.services.get(&parent.owner).ok_or_else(unready)?;
-    let source = jobs::source(state, &parent.owner, &parent.role);
-    let (revision, _) = source.filter(|(_, spec)| *spec == *service.spec).ok_or_else(unready)?;
+    let source = jobs::source(state, &parent.owner, &parent.role).filter(|(_, spec)| *spec == *service.spec);
+    let revision = policy.one_off.or_else(|| Some(source?.0)).ok_or_else(unready)?;
     if !has_secrets(state, name) {
         return Err(reason::awaiting_secrets(&parent.owner));
     }

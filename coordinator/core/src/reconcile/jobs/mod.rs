@@ -1,6 +1,7 @@
 //! Runs jobs: follows their schedules, starts requested runs, enforces time limits and records results.
 
 mod launch;
+pub mod one_off;
 mod reason;
 
 use muster_model::ids::{MemberId, Name};
@@ -37,6 +38,7 @@ pub fn jobs(state: &State, now: Timestamp) -> Vec<Command> {
         let job = Job { state, name, service, policy: jobs::policy(service)?, now };
         let acts = match &service.job.run {
             Some(run) => job.follow(run),
+            None if job.policy.one_off.is_some() => vec![one_off::REMOVE],
             None => job.tidy(),
         };
         fenced(state, name, if acts.is_empty() { job.schedule() } else { acts })

@@ -8,5 +8,10 @@ muster_model::reasons! {
     "job-awaits-configuration" fn awaiting_configuration() => "waiting for its configuration to be generated";
     "job-awaits-secrets" fn awaiting_secrets(owner: &Name) => "waiting for its secrets; see `muster status {owner}`";
     "job-awaits-image" fn awaiting_image(image: &str, detail: impl Display) => "waiting for image {image}: {detail}";
+    "run-not-an-app" fn not_an_app(service: &Name) => "`{service}` is not of kind `app`; use `muster exec {service}`";
+    "run-needs-upgrade" fn needs_upgrade() => "not all coordinators have been upgraded; see `muster upgrade`";
+    "run-service-removed" fn removed(service: &Name) => "`{service}` is being removed";
+    "run-data-unavailable" fn data_unavailable(service: &Name) =>
+        "the data of `{service}` is being restored; see `muster status {service}`";
     "not-a-job" fn not_a_job(service: &Name, jobs: &str) => "`{service}` is not a job; {jobs}";
 }

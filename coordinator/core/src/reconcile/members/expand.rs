@@ -66,7 +66,7 @@ fn children(state: &State, owner: &Name, commands: &mut Vec<Command>) {
         wanted.push(name);
     }
     for (name, row) in state.children(owner) {
-        if !wanted.contains(name) && row.removing.is_none() {
+        if !wanted.contains(name) && row.removing.is_none() && !jobs::is_one_off(row) {
             commands.extend(fenced(state, name, vec![Act::MarkRemoved { destroy: is_backup(&row.spec) }]));
         }
     }

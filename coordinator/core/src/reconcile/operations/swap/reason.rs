@@ -27,7 +27,7 @@ muster_model::reasons! {
         "waiting for {member} on {host}: {detail}";
     "swap-awaiting-service" fn awaiting_service(service: &Name, detail: &str) => "waiting for {service}: {detail}";
     "swap-loading" fn loading(service: &Name) => "loading the data into {service}";
-    "swap-done" fn done(service: &Name) => "{service} is running with the new data";
+    "swap-done" fn done(service: &Name) => "{service} is running with the restored data";
     "swap-done-dormant" fn done_dormant(service: &Name) => "the data of {service} is in place; it is used when {service} starts";
     "swap-done-kept" fn done_and_kept(set: u64; cause) =>
         "{cause}; the previous data is kept: `muster data restore {set}` brings it back, `muster data rm {set}` deletes it";
