@@ -7,6 +7,7 @@ mod catalog;
 mod conn;
 mod drill;
 mod entry;
+mod exec;
 mod host;
 mod image;
 mod import;
@@ -37,6 +38,7 @@ pub use catalog::CatalogCommand;
 pub use conn::{ConnArgs, ConnFormat, LoginArgs, TunnelArgs};
 pub use drill::{DrillArgs, DrillCommand, ReportFiles};
 pub use entry::EntryCommand;
+pub use exec::{CpArgs, ExecArgs, Location, ProgramArgs, RunArgs};
 pub use host::{HostCommand, MaintenanceArgs, RebootArgs};
 pub use image::{BuildArgs, ImageCommand, PushArgs, RegistryCommand};
 pub use import::{ComposeArgs, ImportCommand, RdbArgs};
@@ -69,8 +71,11 @@ Define
 Inspect
   status       Show the health of the platform or of one service
   ps           List members and their hosts
-  logs         Show a member's log
+  top          Show the CPU and memory use of members
+  logs         Show the log of a service or of one member
   exec         Run a command in a member's container
+  run          Run a command in a temporary container of an app
+  cp           Copy files between a member and this machine
   events       Show recent events
   op           List, watch, continue or cancel operations
   conn         Print a service's connection strings
@@ -203,28 +208,19 @@ pub enum Command {
         /// Only this service and its child services
         service: Option<Name>,
     },
-    /// Show a member's log
+    /// Show the CPU and memory use of members
+    Top {
+        /// Only this service and its child services
+        service: Option<Name>,
+    },
+    /// Show the log of a service or of one member
     Logs(LogsArgs),
     /// Run a command in a member's container
-    #[command(after_help = "\
-Examples:
-  muster exec pg-main/1 -- psql -U postgres -h /run/postgresql
-  muster exec pg-main/1 -- pg_dump -U postgres -h /run/postgresql shop >shop.sql
-  muster exec -i shop/1 -- mariadb <fix.sql
-
-In a terminal the command is interactive; in a script it gets standard input only with -i. If it fails, `exec` fails.
-The command is recorded in the audit log: keep secrets out of arguments.")]
-    Exec {
-        /// For example pg-main/1; `muster ps` lists them
-        #[arg(value_name = "SERVICE/SLOT")]
-        slot: Slot,
-        /// Forward standard input even if it is not a terminal
-        #[arg(short, long)]
-        input: bool,
-        /// The command and its arguments
-        #[arg(last = true, required = true, value_name = "CMD")]
-        argv: Vec<String>,
-    },
+    Exec(ExecArgs),
+    /// Run a command in a temporary container of an app
+    Run(RunArgs),
+    /// Copy files between a member and this machine
+    Cp(CpArgs),
     /// Show recent events
     Events(TailArgs),
     /// List, watch, continue or cancel operations, such as updates and switchovers

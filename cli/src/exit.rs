@@ -38,6 +38,8 @@ pub enum Exit {
     Unreachable,
     /// The command line is wrong.
     Usage,
+    /// The exit code of a program in a container.
+    Program(u8),
 }
 
 impl Exit {
@@ -53,6 +55,7 @@ impl Exit {
             Self::Missed => 5,
             Self::Unreachable => 6,
             Self::Usage => 64,
+            Self::Program(code) => code,
         }
     }
 }
@@ -138,7 +141,7 @@ pub fn code(error: &anyhow::Error) -> String {
         of_failure.or(of_context).or_else(|| cause.downcast_ref::<Status>().map(error_code::name))
     });
     let general = match of(error) {
-        Exit::Ok | Exit::Error | Exit::Changes => "error",
+        Exit::Ok | Exit::Error | Exit::Changes | Exit::Program(_) => "error",
         Exit::Refused => "refused",
         Exit::Paused => "incomplete",
         Exit::Missed => "threshold-missed",

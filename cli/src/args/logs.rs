@@ -1,24 +1,25 @@
 //! Arguments of `muster logs`.
 
 use clap::Args;
-use muster_model::ids::Slot;
 use muster_model::spec::Span;
+
+use super::Target;
 
 /// `logs`
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  muster logs web/1 -f
+  muster logs web -f
   muster logs web/1 --since 15m
   muster logs web/1 --stored --since 2d
 
 If the slot has no member or its host is down, the lines are read from the platform's log store, if it has one.")]
 pub struct LogsArgs {
-    /// For example pg-main/1; `muster ps` lists them
-    #[arg(value_name = "SERVICE/SLOT")]
-    pub slot: Slot,
-    /// Number of recent lines; 0 shows up to 10,000 [default: 100, or 0 with --since]
-    #[arg(long, value_name = "N")]
+    /// A service, for the lines of all its members in order of time, or one slot such as web/2
+    #[arg(value_name = "SERVICE[/SLOT]")]
+    pub target: Target,
+    /// Number of recent lines of each member; 0 shows up to 10,000 [default: 100, or 0 with --since]
+    #[arg(short = 'n', long, value_name = "N")]
     pub tail: Option<u32>,
     /// Keep printing new lines
     #[arg(short, long)]

@@ -1,5 +1,8 @@
 //! `muster logs`: output of a member, byte for byte. At a terminal what could steer it is written out.
 
+mod lines;
+mod merged;
+
 use std::time::Duration;
 
 use anyhow::Result;
@@ -25,7 +28,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 pub async fn run(app: &App, args: &LogsArgs) -> Result<Exit> {
     let client = app.client()?;
-    let mut request = request(args);
+    let Some(slot) = &args.target.slot else { return Box::pin(merged::run(app, &client, args)).await };
+    let mut request = request(args, slot);
     loop {
         let patience = if args.follow { WATCHING } else { PATIENCE };
         let mut stream = open(&client, &request, patience).await?;
@@ -33,7 +37,7 @@ pub async fn run(app: &App, args: &LogsArgs) -> Result<Exit> {
             None if !args.follow => return Ok(Exit::Ok),
             None => {
                 app.console.note("-- the member stopped; the last lines may repeat when it restarts --");
-                until_it_runs(&client, &args.slot).await?;
+                until_it_runs(&client, slot).await?;
             }
             Some(status) if !is_passing(&status) => return Err(status.into()),
             Some(_) if args.follow => {
@@ -48,16 +52,17 @@ pub async fn run(app: &App, args: &LogsArgs) -> Result<Exit> {
     }
 }
 
-fn request(args: &LogsArgs) -> LogsRequest {
+fn request(args: &LogsArgs, slot: &Slot) -> LogsRequest {
     let selection = LogSelection {
         since_ms: args.since.map_or(0, |span| span.0.0),
         stored: args.stored || args.member.is_some(),
         // Stored lines cannot be followed.
         fall_back: !args.follow,
         member: args.member.unwrap_or_default(),
+        ..LogSelection::default()
     };
     let tail = args.tail.unwrap_or_else(|| if args.since.is_some() { 0 } else { TAIL });
-    LogsRequest { slot: args.slot.to_string(), tail, follow: args.follow, selection: Some(selection) }
+    LogsRequest { slot: slot.to_string(), tail, follow: args.follow, selection: Some(selection) }
 }
 
 /// Before that the same last lines would come again and again.
@@ -94,11 +99,7 @@ async fn print(app: &App, stream: &mut Streaming<LogData>, args: &LogsArgs) -> R
                     app.console.note(format!("-- {} --", visible(&part.notice)));
                 }
             }
-            Ok(_) if needs_header => {
-                let message = "the coordinator is too old for --since, --stored and --member";
-                let failure = Failure::new(Exit::Error, message).code("logs-coordinator-too-old");
-                return Err(failure.hint("run `muster upgrade`").into());
-            }
+            Ok(_) if needs_header => return Err(too_old().into()),
             Ok(Some(part)) if app.console.is_json() => {
                 app.console.json_line(&json!({ "data": String::from_utf8_lossy(&part.data) }))?;
             }
@@ -110,6 +111,11 @@ async fn print(app: &App, stream: &mut Streaming<LogData>, args: &LogsArgs) -> R
             Err(status) => return Ok(Some(status)),
         }
     }
+}
+
+fn too_old() -> Failure {
+    let message = "the coordinator is too old for --since, --stored and --member";
+    Failure::new(Exit::Error, message).code("logs-coordinator-too-old").hint("run `muster upgrade`")
 }
 
 /// The next part for a terminal. A character that is cut in two waits in `rest` for its other half.

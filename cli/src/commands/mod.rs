@@ -8,6 +8,7 @@ mod catalog;
 mod conn;
 mod context;
 pub(crate) mod coordinator;
+mod cp;
 mod data;
 mod drill;
 mod entry;
@@ -39,6 +40,7 @@ mod service;
 mod snapshot;
 mod status;
 mod token;
+mod top;
 mod tunnel;
 mod upgrade;
 mod upgrade_ssh;
@@ -82,7 +84,10 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Status { service, watch } => status::run(app, service.as_ref(), watch).await,
         Command::Ps { service } => status::ps(app, service.as_ref()).await,
         Command::Logs(args) => logs::run(app, &args).await,
-        Command::Exec { slot, input, argv } => exec::run(app, &slot, input, argv).await,
+        Command::Top { service } => top::run(app, service.as_ref()).await,
+        Command::Exec(args) => exec::run(app, args).await,
+        Command::Run(args) => exec::one_off(app, args).await,
+        Command::Cp(args) => Box::pin(cp::run(app, args)).await,
         Command::Events(tail) => events::run(app, &tail).await,
         Command::Op(command) => op::run(app, command).await,
         Command::Service(command) => service::run(app, command).await,

@@ -327,6 +327,7 @@ impl Control for Fake {
     type LogsStream = Many<LogData>;
     type AuditStream = Many<View>;
     type ExecStream = Many<ExecOutput>;
+    type RunStream = Many<ExecOutput>;
     type TunnelStream = Many<TunnelOutput>;
 
     async fn status(&self, request: Request<StatusRequest>) -> Answer<View> {
@@ -386,6 +387,14 @@ impl Control for Fake {
             heard.map(|word| word.map(|word| ExecOutput { data: word.data, ..ExecOutput::default() }));
         let said = tokio_stream::once(Ok(first)).chain(heard).chain(tokio_stream::once(Ok(last)));
         Ok(Response::new(Box::pin(said)))
+    }
+
+    async fn run(&self, _: Request<Streaming<ExecInput>>) -> Answer<Self::RunStream> {
+        Err(Status::unimplemented("no test starts a container"))
+    }
+
+    async fn top(&self, _: Request<StatusRequest>) -> Answer<View> {
+        Err(Status::unimplemented("no test measures members"))
     }
 
     async fn set_scheduling(&self, request: Request<SetSchedulingRequest>) -> Answer<Changed> {

@@ -611,6 +611,7 @@ async fn a_program_inside_a_member_prints_and_its_failure_is_ours() {
     assert!(err.starts_with("careful\n") && err.contains("exit code 3"), "{err}");
     let (exit, out, err) = world.typed("yes\nno\n", &["exec", "-i", "web/2", "--", "cat"]).await;
     assert_eq!((exit, out.as_str()), (Exit::Error, "web/2 cat\nyes\nno\n"), "{err}");
+    assert_eq!(world.run(&["exec", "--exit-code", "web/2", "ls"]).await.0, Exit::Program(3));
     let nothing = Cli::try_parse_from(["muster", "exec", "web/2"]).unwrap_err();
     assert_eq!(nothing.kind(), clap::error::ErrorKind::MissingRequiredArgument);
 }

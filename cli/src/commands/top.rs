@@ -1,0 +1,53 @@
+//! `muster top`: the CPU and memory use of members, beside their limits.
+
+use anyhow::Result;
+use indicatif::HumanBytes;
+use muster_model::ids::Name;
+use muster_model::view::{MemberUsageView, TopView, UsageUnavailable};
+use muster_proto::control::StatusRequest;
+
+use crate::app::App;
+use crate::client::{PATIENCE, decode};
+use crate::exit::Exit;
+use crate::output::{Table, Tone};
+
+pub async fn run(app: &App, service: Option<&Name>) -> Result<Exit> {
+    let request = StatusRequest { service: service.map(Name::to_string).unwrap_or_default() };
+    let view = app.client()?.call(PATIENCE, async |mut control| control.top(request.clone()).await).await?;
+    let view: TopView = decode(&view)?;
+    if app.console.is_json() {
+        app.console.json(&view)?;
+    } else if view.members.is_empty() {
+        app.console.say("No member is running.")?;
+    } else {
+        let mut table =
+            Table::new(&["SLOT", "HOST", "CPU", "CPU LIMIT", "MEMORY", "MEMORY LIMIT", "MEMORY %", "NOTE"]);
+        view.members.iter().for_each(|member| table.row(Tone::Plain, cells(member)));
+        app.console.say(table.render(app.console.paint))?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn cells(member: &MemberUsageView) -> [String; 8] {
+    let cpu = |millis: u32| format!("{:.1}%", f64::from(millis) / 10.0);
+    let bytes = |count: u64| HumanBytes(count).to_string();
+    let (memory, limit) = (member.usage.map(|usage| usage.memory_bytes), member.memory_limit_bytes);
+    let share = memory.and_then(|used| used.saturating_mul(100).checked_div(limit?));
+    let note = member.unavailable.map_or("", |why| match why {
+        UsageUnavailable::NotRunning => "not running",
+        UsageUnavailable::NoResponse => "its host does not respond",
+        UsageUnavailable::AgentTooOld => "its agent needs an upgrade",
+        UsageUnavailable::NotMeasured => "not measured",
+    });
+    [
+        Some(member.slot.to_string()),
+        Some(member.host.to_string()),
+        member.usage.map(|usage| cpu(usage.cpu_millis)),
+        member.cpu_limit_millis.map(cpu),
+        memory.map(bytes),
+        limit.map(bytes),
+        share.map(|share| format!("{share}%")),
+        Some(note.to_owned()),
+    ]
+    .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
+}
