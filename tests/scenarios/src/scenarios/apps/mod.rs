@@ -1,5 +1,6 @@
 //! Applications and their images.
 
+pub mod commands;
 pub mod images;
 pub mod jobs;
 pub mod platform;
