@@ -25,7 +25,7 @@ use muster_model::plan::{PortSpec, Rendered, Watchdog};
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
-pub use self::jobs::{schedule_problem, timezone_problem};
+pub use self::jobs::{one_off_job, schedule_problem, timezone_problem};
 use self::settings::Settings;
 pub use self::unresolved::empty_references;
 use muster_model::reason::Reason;

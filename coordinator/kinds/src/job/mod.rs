@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use muster_model::ids::{MemberId, Name};
+use muster_model::ids::{MemberId, Name, Revision};
 use muster_model::observed::MemberStatus;
 use muster_model::plan::Rendered;
 use muster_model::reason::Reason;
@@ -33,6 +33,8 @@ pub struct Timing {
     pub timezone: Option<String>,
     pub timeout: Span,
     pub inherits_image: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub one_off: Option<Revision>,
 }
 
 /// The kind `job`.
@@ -74,6 +76,11 @@ impl Kind for Job {
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         let mut rendered = App.render(context);
         rendered.options.run_once = true;
+        if self.job(context.spec).is_some_and(|job| job.one_off.is_some()) {
+            (rendered.options.idle, rendered.options.init) = (true, true);
+            // The app's own signal might not end the launcher.
+            "SIGTERM".clone_into(&mut rendered.stop.signal);
+        }
         rendered
     }
 
@@ -118,5 +125,6 @@ fn policy(spec: &ServiceSpec) -> Option<JobPolicy> {
         schedule: timing.schedule.map(|expression| Schedule::new(&expression, timing.timezone.as_deref())),
         timeout: timing.timeout.0,
         inherited_image: timing.inherits_image.then(|| image.to_owned()),
+        one_off: timing.one_off,
     })
 }

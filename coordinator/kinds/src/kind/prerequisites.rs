@@ -33,6 +33,8 @@ pub struct JobPolicy {
     pub timeout: Millis,
     /// The image that it shares with its owner, whose pin it takes; absent if it has its own.
     pub inherited_image: Option<String>,
+    /// For the temporary job of `muster run`: the owner's revision that it is made from.
+    pub one_off: Option<muster_model::ids::Revision>,
 }
 
 /// A cron expression with five fields and a time zone.

@@ -90,6 +90,7 @@ fn told() -> [to_agent::Message; 8] {
             argv: vec!["psql".into(), "-l".into()],
             terminal: Some(TerminalSize { rows: 50, columns: 132 }),
             input: true,
+            main: false,
         }),
     ]
 }

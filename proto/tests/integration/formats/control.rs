@@ -42,6 +42,7 @@ fn members() -> Vec<Example> {
         argv: vec!["psql".into(), "-l".into()],
         terminal: Some(TerminalSize { rows: 50, columns: 132 }),
         input: true,
+        run: None,
     };
     vec![
         Example::of(LogsRequest { slot: "pg-main/1".into(), tail: 100, follow: true, selection: None }),
@@ -241,7 +242,13 @@ fn apply_report() -> Example {
 }
 
 fn stored_logs() -> [Example; 2] {
-    let selection = Some(LogSelection { since_ms: 60_000, stored: true, fall_back: true, member: 17 });
+    let selection = Some(LogSelection {
+        since_ms: 60_000,
+        stored: true,
+        fall_back: true,
+        member: 17,
+        ..LogSelection::default()
+    });
     [
         Example::of(LogsRequest { selection, ..LogsRequest::default() }),
         Example::of(LogData { header: true, notice: "from the log store".into(), ..LogData::default() }),

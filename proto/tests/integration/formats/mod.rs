@@ -2,6 +2,7 @@
 //! that ever landed, and lose nothing of it.
 
 mod agents;
+mod commands;
 mod control;
 mod example;
 mod identity;
@@ -35,12 +36,13 @@ struct Landed {
 
 /// Examples for each format of each package, the first format first. A later one has only messages with what is new;
 /// in those of earlier formats a new field has its default.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 4] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 5] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("control", vec![control::first(), control::second(), control::third()]),
         ("identity", vec![identity::first(), identity::second()]),
         ("raft", vec![raft::first(), raft::second()]),
+        ("commands", vec![commands::first()]),
     ]
 }
 

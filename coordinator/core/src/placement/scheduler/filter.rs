@@ -134,6 +134,7 @@ fn agent(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion
     let lacks_egress = lacks(host, HOST_ACCESS_FEATURE) && policy_of(request.row).auxiliary;
     let unfit = cannot_run_job
         || lacks_egress
+        || lacks(host, muster_model::plan::COMMANDS_FEATURE) && jobs::is_one_off(request.row)
         || request.state.members.of(request.service).any(|(_, member)| is_too_old(host, member));
     pass_if(!unfit, || Exclusion::AgentTooOld)
 }

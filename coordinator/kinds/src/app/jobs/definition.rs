@@ -1,6 +1,6 @@
 //! One entry of `jobs`, and the child service that it becomes.
 
-use muster_model::ids::Name;
+use muster_model::ids::{Name, Revision};
 use muster_model::spec::{PlatformSpec, ResourceSpec, ServiceSpec, Span};
 use muster_model::time::{Millis, Timestamp};
 use schemars::JsonSchema;
@@ -10,10 +10,11 @@ use serde_json::{Map, Value, json};
 use crate::app::settings::{Settings, env};
 use crate::job::{self, Timing};
 use crate::kind::prerequisites::Schedule;
-use crate::kind::{Problem, parts};
+use crate::kind::{Kind, Problem, parts};
 
 const TIMEOUT_DEFAULT: Millis = Millis::seconds(3_600);
 const TIMEOUT_MAX: Millis = Millis::seconds(7 * 86_400);
+const TIMEOUT_ONE_OFF: Millis = Millis::seconds(12 * 3_600);
 const SCHEDULE_LEN_MAX: usize = 256;
 /// Schedules are tried from here, 2024-01-01, so that validation needs no clock.
 const TRIAL_TIME: Timestamp = Timestamp(1_704_067_200_000);
@@ -32,7 +33,7 @@ enum Run {
 }
 
 /// A job of an app.
-#[derive(Debug, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Definition {
     /// The command, written like the app's.
@@ -53,6 +54,25 @@ pub struct Definition {
     timezone: Option<String>,
     /// A run is stopped after this time. The default is 1h.
     timeout: Option<Span>,
+    #[serde(skip)]
+    one_off: Option<Revision>,
+}
+
+/// The spec of the temporary job of `muster run`, from that of `owner` at `revision`. Absent unless that is an app.
+#[must_use]
+pub fn one_off_job(
+    owner: &Name,
+    app: &ServiceSpec,
+    revision: Revision,
+    no_entrypoint: bool,
+) -> Option<ServiceSpec> {
+    let job = Definition {
+        entrypoint: no_entrypoint.then(|| json!([])),
+        timeout: Some(Span(TIMEOUT_ONE_OFF)),
+        one_off: Some(revision),
+        ..Definition::default()
+    };
+    (app.kind.as_str() == crate::app::App.name()).then(|| job.spec(owner, app))
 }
 
 impl Definition {
@@ -71,6 +91,7 @@ impl Definition {
             schedule: self.schedule.clone(),
             timezone: self.timezone.clone(),
             timeout: self.timeout.unwrap_or(Span(TIMEOUT_DEFAULT)),
+            one_off: self.one_off,
             inherits_image: self
                 .image
                 .as_deref()
