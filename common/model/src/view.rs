@@ -18,6 +18,7 @@ mod plan_section;
 mod revision;
 mod secret;
 mod standby;
+mod top;
 
 pub use major_upgrade::*;
 pub use per_host::*;
@@ -25,6 +26,7 @@ pub use plan_section::*;
 pub use revision::*;
 pub use secret::*;
 pub use standby::*;
+pub use top::*;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -379,6 +381,7 @@ pub fn operation_name(kind: &str) -> &str {
         "etcd-begin-anew" => "etcd-quorum-recovery",
         "etcd-made-anew" => "etcd-recreate",
         "mend-slots" => "repair-hash-slots",
+        "recall" => "data-restore",
         other => other,
     }
 }

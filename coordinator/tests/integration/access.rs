@@ -68,12 +68,12 @@ fn expected(method: &str) -> Vec<Role> {
         (
             "muster.control.v1.Control",
             "Plan" | "Events" | "Explain" | "WhatIf" | "Secrets" | "Coordinators" | "Ca" | "Images" | "Net"
-            | "PlanImages" | "Registries",
+            | "PlanImages" | "Registries" | "Top",
         ) => vec![Viewer, Operator, Admin],
         (
             "muster.control.v1.Control",
             "Exec" | "SetScheduling" | "SteerOperation" | "Conn" | "UpdateImage" | "KeptData" | "Tunnel"
-            | "RequestBackup",
+            | "RequestBackup" | "Run",
         ) => vec![Operator, Admin],
         (
             "muster.control.v1.Control",

@@ -9,7 +9,7 @@ use muster_model::observed::{self, printable_line};
 use muster_model::spec::Span;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{MemberView, OperationState, OperationView, PlatformView, RevisionView};
-use muster_proto::control::{LogSelection, LogsRequest};
+use muster_proto::control::LogsRequest;
 
 use crate::client::{Client, WATCHING, collect};
 use crate::commands::op;
@@ -211,8 +211,9 @@ async fn with_log(
     member: &MemberView,
     failure: &observed::Failure,
 ) -> Option<observed::Failure> {
-    let selection = Some(LogSelection { member: member.member.0, ..LogSelection::default() });
-    let request = LogsRequest { slot: member.slot.to_string(), tail: LOG_LINES, follow: false, selection };
+    // The newest member of the slot.
+    let request =
+        LogsRequest { slot: member.slot.to_string(), tail: LOG_LINES, follow: false, selection: None };
     let read = async {
         collect(&mut client.call(LOG_TIMEOUT, async |mut control| control.logs(request.clone()).await).await?)
             .await

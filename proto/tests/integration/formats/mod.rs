@@ -3,6 +3,7 @@
 
 mod agents;
 mod builds;
+mod commands;
 mod control;
 mod deploys;
 mod example;
@@ -38,7 +39,7 @@ struct Landed {
 
 /// Examples for each format of each package, the first format first. A later one has only messages with what is new;
 /// in those of earlier formats a new field has its default.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 7] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 8] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("builds", vec![builds::first()]),
@@ -47,6 +48,7 @@ fn packages() -> [(&'static str, Vec<Vec<Example>>); 7] {
         ("identity", vec![identity::first(), identity::second()]),
         ("layers", vec![layers::first()]),
         ("raft", vec![raft::first(), raft::second()]),
+        ("commands", vec![commands::first()]),
     ]
 }
 

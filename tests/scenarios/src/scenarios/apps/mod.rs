@@ -1,6 +1,7 @@
 //! Applications and their images.
 
 pub mod changes;
+pub mod commands;
 pub mod deploy;
 pub mod image_layers;
 pub mod images;
