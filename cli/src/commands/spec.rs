@@ -19,7 +19,7 @@ pub async fn run(app: &App, command: SpecCommand) -> Result<Exit> {
     )?;
     match command {
         SpecCommand::Show { applied: true } if console.is_json() => {
-            console.json(&json!({ "applied": view.applied }))?
+            console.json(&json!({ "applied": view.applied }))?;
         }
         SpecCommand::Show { applied: true } => console.raw(spec_file::escape(&view.applied).as_bytes())?,
         SpecCommand::Show { .. } if console.is_json() => console.json(&view.live)?,

@@ -91,7 +91,7 @@ pub fn merge(plan: &mut PlanView, images: &ImagePlan) {
                     .placement
                     .push(format!("{app}: `muster apply` builds its first image with this machine's Docker")),
                 false => {
-                    plan.warnings.push(format!("{app}: no host has its image; run `muster deploy {app}`"))
+                    plan.warnings.push(format!("{app}: no host has its image; run `muster deploy {app}`"));
                 }
             },
             None => plan.warnings.push(format!("image {image}: {problem}")),

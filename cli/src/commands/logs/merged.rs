@@ -45,6 +45,7 @@ impl Reader {
     }
 
     /// Streams are opened one at a time, because they share the client's search for the leader.
+    #[expect(clippy::disallowed_methods, reason = "the caller joins the task, or exits")]
     async fn start(mut self, client: &Client) -> JoinHandle<Self> {
         let opened = open(client, &self.request, PATIENCE).await;
         tokio::spawn(async move {

@@ -46,7 +46,7 @@ pub fn inherit(cx: &mut Context<'_>, owner: &App, job: &mut App) {
     match job.build.take() {
         None => {}
         same if same == owner.build && (!job.command.is_empty() || job.entrypoint.is_some()) => {
-            job.image.clone_from(&owner.image)
+            job.image.clone_from(&owner.image);
         }
         Some(_) => cx.report.todo(
             &job.origin,

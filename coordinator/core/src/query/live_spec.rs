@@ -31,7 +31,7 @@ pub fn view(state: &State) -> Option<SpecView> {
             .and_then(|(a, b)| a.services.get(name).zip(b.services.get(name)));
         match in_file {
             Some((_, applied)) => {
-                dry_run::fields(state, name, &claims::carried_over(applied, spec), spec, &mut drift)
+                dry_run::fields(state, name, &claims::carried_over(applied, spec), spec, &mut drift);
             }
             None => drift.push(presence("+", name)),
         }

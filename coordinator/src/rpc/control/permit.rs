@@ -76,7 +76,8 @@ impl Permit {
     /// Requires access to a service, or to the service of a slot.
     pub fn require(&self, target: &str) -> Result<(), Status> {
         let service = target.split('/').next().unwrap_or_default();
-        let is_allowed = Name::new(service).map_or(!self.is_limited(), |service| self.covers(&service));
+        let is_allowed =
+            Name::new(service).map_or_else(|_| !self.is_limited(), |service| self.covers(&service));
         if is_allowed { Ok(()) } else { Err(self.refuse(&format!("access the service `{service}`"))) }
     }
 

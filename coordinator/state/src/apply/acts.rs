@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
-use muster_model::ids::{HostId, MemberId, Name, OperationId, Revision, Slot};
+use muster_model::ids::{HostId, MemberId, Name, OperationId, Slot};
 use muster_model::plan::Attachment;
 use muster_model::reason::Reason;
 use muster_model::spec::ServiceSpec;
