@@ -7,9 +7,11 @@ mod checks;
 
 use muster_agent::container::status::ContainerPhase;
 use muster_core::reconcile::{maintenance_refusal, request_refusal, rollback_of, woken};
-use muster_core::state::OperationKind;
 use muster_core::state::command::{CommandKind, Verb};
 use muster_core::state::format::STATE_FORMAT;
+use muster_core::state::{OperationKind, State};
+use muster_model::image::pin::Content;
+use muster_model::image::query::Pin;
 use muster_model::spec::PlatformSpec;
 use muster_model::view::Scheduling;
 use serde_json::json;
@@ -40,6 +42,8 @@ struct Run {
     checks: Checks,
     /// The app depends on PostgreSQL.
     database: bool,
+    /// A change of the image alone is a deploy.
+    deploys: bool,
     replicas: u32,
     version: u32,
 }
@@ -51,7 +55,8 @@ struct Run {
 pub fn run(seed: u64) -> Result<Tally, Failure> {
     let world = World::new(seed, 3 + (seed % 2) as usize, None);
     let (database, replicas) = (seed % 4 >= 2, 1 + (seed % 3) as u32);
-    let mut run = Run { world, checks: Checks::default(), database, replicas, version: 0 };
+    let mut run =
+        Run { world, checks: Checks::default(), deploys: seed % 5 < 2, database, replicas, version: 0 };
     let result = run.play();
     outcome(&run.world, result)
 }
@@ -106,9 +111,7 @@ impl Run {
         self.await_serving(&good)?;
         let before = self.world.state.clone();
         self.apply("good");
-        for command in woken(&before, &self.world.state, self.world.clock()) {
-            self.world.enter(command.what);
-        }
+        self.wake(&before);
         self.await_serving(&self.image("good"))
     }
 
@@ -225,7 +228,23 @@ impl Run {
 
     fn apply(&mut self, quality: &str) {
         self.version += 1;
-        self.world.apply_spec(self.spec(&self.image(quality)));
+        let (image, present) = (self.image(quality), self.world.state.services.get(APP));
+        if !present.is_some_and(|app| self.deploys && app.spec.settings["replicas"] == self.replicas) {
+            return self.world.apply_spec(self.spec(&image));
+        }
+        let content = Content::Local { fingerprint: image.clone(), architecture: "amd64".to_owned() };
+        let before = self.world.state.clone();
+        self.world.enter(CommandKind::Deploy {
+            pins: [(name(APP), Pin { image, content })].into(),
+            commits: Default::default(),
+        });
+        self.wake(&before);
+    }
+
+    fn wake(&mut self, before: &State) {
+        for command in woken(before, &self.world.state, self.world.clock()) {
+            self.world.enter(command.what);
+        }
     }
 
     fn spec(&self, image: &str) -> PlatformSpec {
@@ -233,7 +252,7 @@ impl Run {
         let mut services = json!({
             GATEWAY: { "kind": "gateway", "replicas": 2 },
             APP: {
-                "kind": "app", "image": image, "replicas": self.replicas,
+                "kind": "app", "build": ".", "image": image, "replicas": self.replicas,
                 "update": { "deadline": "20s", "soak": "1s", "drain": "2s", "on_failure": on_failure },
                 "routes": [{ "host": "shop.example.com", "port": PORT }],
                 "jobs": {

@@ -7,6 +7,8 @@ use muster_model::ids::Revision;
 use muster_model::image::pin::Content;
 use muster_model::image::query::Pin;
 use muster_model::spec::ServiceSpec;
+use muster_model::view::Grant;
+use muster_property::committed;
 use serde_json::{Value, json};
 
 use super::runs::{images, is_at};
@@ -15,7 +17,8 @@ use crate::model::rollback::Scope;
 use crate::query::spec_file::{Options, parse_with};
 use crate::query::{live_spec, revisions};
 use crate::state::OperationKind;
-use crate::state::command::CommandKind;
+use crate::state::command::{Command, CommandKind};
+use crate::state::format::{decode_command, decode_state, encode_command, encode_state};
 
 const SPEC: &str = "muster: 1\nplatform: demo\nservices:
   edge: { kind: gateway }
@@ -164,4 +167,38 @@ fn the_live_spec_of_each_example_is_unchanged_when_applied() {
         apply(&mut world, &view.live.to_string());
         assert_eq!(world.state.spec().cloned(), before);
     }
+}
+
+#[test]
+fn stored_deploys_and_grants_are_read() {
+    let mut world = deployed();
+    let grant = Grant { services: [name("web")].into(), expires: world.now };
+    let content = Content::Local { fingerprint: "sha256:03".to_owned(), architecture: "amd64".to_owned() };
+    let pins = [(name("web"), Pin { image: "deploy.invalid/web:03".to_owned(), content })].into();
+    let commands = [
+        CommandKind::Grant { name: name("ci"), key_digest: "01".to_owned(), grant },
+        CommandKind::Deploy { pins, commits: [(name("web"), "abc".to_owned())].into() },
+        CommandKind::StartOperation {
+            service: name("web"),
+            kind: OperationKind::RollbackTo { revision: Revision(2), scope: Scope::Image },
+            seen: None,
+        },
+    ]
+    .map(|what| encode_command(&Command::from_actor("admin ada", None, what)));
+    let fixture = |file: &str| std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(file);
+    for line in
+        committed(&fixture("commands-4-deploys.jsonl"), || commands.join(&b'\n')).split(|byte| *byte == b'\n')
+    {
+        let command = decode_command(line).unwrap();
+        assert_eq!(encode_command(&command), line);
+        world.command(&command).unwrap();
+    }
+    let bytes = committed(&fixture("state-4-deploys.json"), || encode_state(&world.state));
+    let state = decode_state(&bytes).unwrap();
+    assert!(encode_state(&state) == bytes && state.grants.len() == 1);
+    let deploy = &revisions::history(&state, &name("web"), &state.services["web"]).revisions[1];
+    assert_eq!(
+        (deploy.actor.as_deref(), deploy.commit.as_deref(), deploy.reverted),
+        (Some("admin ada"), Some("abc"), true)
+    );
 }

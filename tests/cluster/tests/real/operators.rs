@@ -30,6 +30,7 @@ async fn issue(at: &Operator, serial: u64, key: &NodeKey, role: &str) -> Result<
         csr_pem: key.csr(&name).expect("a request can be signed"),
         role: role.to_owned(),
         name: name.to_string(),
+        ..Default::default()
     };
     Ok(within(ANSWER, at.control().issue_operator(request)).await?.into_inner().certificate_pem)
 }
@@ -152,6 +153,25 @@ async fn what_an_admin_revokes_is_cut_on_every_coordinator() {
             2
         );
         assert!(beside.now_or_never().is_none(), "nobody else is cut");
+    }))
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn jobs_that_start_from_one_stored_context_share_its_renewal() {
+    bounded(Box::pin(async {
+        let cluster = Cluster::single().await;
+        let (copy, mut serials) = (cluster.path().join("job.json"), Vec::new());
+        for _ in 0..20 {
+            cluster.operator(0).renew(&copy).await.expect("a certificate");
+            Operator::new(&copy, cluster.nodes[0].address, &cluster.clock())
+                .status()
+                .await
+                .expect("it is valid");
+            serials.push(Cluster::serial(&copy));
+        }
+        serials.dedup();
+        assert_eq!(serials.len(), 1);
     }))
     .await;
 }
