@@ -149,6 +149,7 @@ pub fn plan() -> PlanView {
         to: to.map(str::to_owned),
     };
     PlanView {
+        affected: Default::default(),
         index: LogIndex(811),
         changes: vec![
             change("+", "service web", None, None),

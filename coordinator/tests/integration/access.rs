@@ -79,10 +79,9 @@ fn expected(method: &str) -> Vec<Role> {
             "muster.control.v1.Control",
             "Apply" | "Restore" | "RecallData" | "DiscardData" | "RemoveService" | "RemoveHost"
             | "CreateToken" | "IssueOperator" | "Operators" | "Revoke" | "RemoveCoordinator" | "RotateCa"
-            | "SaveSnapshot" | "SettleHost" | "Audit" | "ReleaseBrake" | "BeginImage" | "SendImage"
-            | "ImagePush" | "AdoptService" | "ApplyPinned" | "ReportApply" | "SetSecret" | "RemoveSecret"
-            | "ReadSecret" | "ImportPlatform" | "RegistryLogin" | "PlanUpgrade" | "UpgradeService"
-            | "RegistryLogout",
+            | "SaveSnapshot" | "SettleHost" | "Audit" | "ReleaseBrake" | "LiveSpec" | "AdoptService"
+            | "ApplyPinned" | "ReportApply" | "SetSecret" | "RemoveSecret" | "ReadSecret" | "ImportPlatform"
+            | "RegistryLogin" | "PlanUpgrade" | "UpgradeService" | "RegistryLogout",
         ) => {
             vec![Admin]
         }

@@ -25,6 +25,7 @@ const SPEC: &str = "muster: 1\nplatform: shop\nservices:\n  web:\n    kind: app\
 fn plan() -> PlanView {
     let what = "service web".to_owned();
     PlanView {
+        affected: Default::default(),
         index: LogIndex(811),
         changes: vec![ChangeView { mark: "+".to_owned(), what, from: None, to: None }],
         placement: vec!["web/1 on h1".to_owned()],

@@ -118,6 +118,8 @@ fn people() -> Vec<Example> {
             coordinators: vec!["10.0.0.1:7400".into(), "10.0.0.2:7400".into()],
         }),
         Example::of(IssueOperatorRequest {
+            life_seconds: Default::default(),
+            services: Default::default(),
             caller: caller(),
             csr_pem: "request".into(),
             role: "viewer".into(),
