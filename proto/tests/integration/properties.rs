@@ -45,7 +45,8 @@ readers! {
         CoordinatorsRequest CaRequest RotateCaRequest RemoveCoordinatorRequest SaveSnapshotRequest SnapshotData SettleHostRequest
         AdoptServiceRequest Adopted ReleaseBrakeRequest BeginImageRequest SendImageRequest ImagePushRequest ImageUpload
         TunnelInput TunnelBegin TunnelOutput ImagesRequest NetRequest ImageBuild PlanImagesRequest ApplyPinnedRequest UpdateImageRequest UpgradeServiceRequest
-        SetSecretRequest SecretRequest SecretValue RegistryLoginRequest RegistryLogoutRequest RegistriesRequest;
+        SetSecretRequest SecretRequest SecretValue RegistryLoginRequest RegistryLogoutRequest RegistriesRequest
+        DeployRequest DeployedImage HistoryRequest RollbackRequest LiveSpecRequest ImageLayersRequest ImageLayersReply RunTarget;
     identity: HelloRequest Checks HelloReply Findings JoinRequest JoinReply Endpoint RenewRequest RenewReply;
     raft: HelloRequest HelloReply Message SnapshotChunk ProposeRequest ProposeReply Applied NotLeader ReadIndexRequest
         ReadIndexReply;

@@ -90,7 +90,8 @@ mod tests {
             variants.map(str::to_owned).chain(entry.file_name().into_string()).collect::<Vec<_>>()
         };
         let recipes: BTreeSet<String> = recipes.flat_map(with_variants).collect();
-        let declared = crate::suite::all().flat_map(|one| one.images).chain(COMMON);
+        // Only the operator's Docker gets the base of the tutorial's app.
+        let declared = crate::suite::all().flat_map(|one| one.images).chain(COMMON).chain(&["django"]);
         assert_eq!(recipes, declared.map(|name| (*name).to_owned()).collect());
     }
 }

@@ -254,9 +254,9 @@ configs: { motd: { content: hello } }
         &json!(["sh", "-c", "exec /bin/web --api-token \"$SECRET_API_TOKEN\" \"it's\""])
     );
     assert_eq!(done.at("web/volumes"), &json!([{ "name": "uploads", "path": "/uploads", "nocopy": false }]));
-    assert!(
-        done.printed
-            .contains("docker build -t shop-1-web:latest --build-arg NPM_TOKEN --build-arg 'MODE=fast' web")
+    assert_eq!(
+        done.at("web/build"),
+        &json!({ "context": "web", "args": { "MODE": "fast" }, "options": ["--build-arg=NPM_TOKEN"] })
     );
     assert!(done.notes("todo").contains(&"compose.yaml:9 web.volumes[3]".to_owned()));
 }

@@ -74,6 +74,9 @@ fn service(kind: &str, common: &Value, mut settings: Value) -> Value {
     let required = settings["required"].as_array().cloned().unwrap_or_default();
     let required: Vec<Value> = std::iter::once(json!("kind")).chain(required).collect();
     let mut schema = json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": false });
+    for key in ["if", "else"].into_iter().filter(|key| settings.get(key).is_some()) {
+        schema[key] = settings[key].clone();
+    }
     widen_service(&mut schema);
     schema
 }

@@ -143,7 +143,10 @@ fn a_rollback_opens_nothing() {
     );
     assert_eq!(
         Scope::Restricted.restored(&earlier, &present),
-        app(json!([{ "host": "a.test", "port": 1, "login": true }, admin]), json!([]))
+        app(
+            json!([{ "host": "a.test", "port": 1, "login": true }, admin, { "host": "new.test" }]),
+            json!([])
+        )
     );
     assert_eq!(Scope::All.restored(&earlier, &present), earlier);
 }
@@ -155,7 +158,7 @@ fn the_live_spec_of_each_example_is_unchanged_when_applied() {
         .unwrap()
         .filter_map(|entry| std::fs::read_to_string(entry.unwrap().path()).ok());
     let wired = format!(
-        "{SPEC}  metrics: {{ kind: prometheus }}\n  db: {{ kind: postgres }}\nbackup: {{ repository: https://s3.example.com/a/b }}\n"
+        "{SPEC}  metrics: {{ kind: prometheus }}\n  db: {{ kind: postgres }}\nbackup: {{ repository: https://s3.example.com/bucket/path }}\n"
     );
     for yaml in examples.chain([wired]) {
         let mut world = World::for_apps(3);

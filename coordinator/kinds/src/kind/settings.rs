@@ -141,9 +141,12 @@ impl<'a> Fields<'a> {
     pub fn required_unless<T: DeserializeOwned + JsonSchema>(
         &mut self,
         key: &'static str,
-        other: &str,
+        other: &'static str,
         help: &str,
     ) -> Option<T> {
+        if let Some(notes) = &mut self.notes {
+            notes.required_unless = Some((key, other));
+        }
         if self.notes.is_some() || self.has(other) { self.get(key, help) } else { self.required(key, help) }
     }
 

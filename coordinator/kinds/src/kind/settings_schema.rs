@@ -14,6 +14,8 @@ use super::settings::Fields;
 pub struct Notes {
     properties: Map<String, Value>,
     required: BTreeSet<&'static str>,
+    /// A field that is required unless a second one is written.
+    pub required_unless: Option<(&'static str, &'static str)>,
 }
 
 impl Notes {
@@ -64,6 +66,10 @@ impl Notes {
             json!({ "type": "object", "properties": self.properties, "additionalProperties": false });
         if !self.required.is_empty() {
             schema["required"] = json!(self.required);
+        }
+        if let Some((key, other)) = self.required_unless {
+            schema["if"] = json!({ "required": [other] });
+            schema["else"] = json!({ "required": [key] });
         }
         schema
     }

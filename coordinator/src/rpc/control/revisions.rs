@@ -179,6 +179,12 @@ fn plan(
         (false, true) => Scope::All,
         (false, false) => Scope::Restricted,
     };
+    if row.previous.is_empty() {
+        return Err(errors::refused_as(
+            "no-such-earlier-revision",
+            format!("`{service}` has no earlier revision"),
+        ));
+    }
     let to = (request.to != 0).then_some(Revision(request.to));
     let plan = revisions::rollback(state, &service, row, to, scope).map_err(|why| refused(&service, &why))?;
     let kind = plan

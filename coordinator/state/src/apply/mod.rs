@@ -36,6 +36,8 @@ mod volume_copy;
 
 use std::sync::Arc;
 
+use self::operation::answer;
+use self::security::create_token;
 use crate::state::format::REASONS_FORMAT;
 pub use acts::SERVICES_MAX;
 pub use job::run_end;
@@ -140,18 +142,14 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         }
         Kind::Advance(advance) => operation::advance(state, advance, meta)?,
         Kind::SteerOperation { operation, verb } => operation::steer(state, *operation, *verb, actor, meta)?,
-        Kind::AnswerOperation { operation, question } => {
-            operation::answer(state, *operation, question, actor, meta)?;
-        }
+        Kind::AnswerOperation { operation, question } => answer(state, *operation, question, actor, meta)?,
         Kind::PutSecret { name, sealed, replaces, certificate } => {
             security::put_secret(state, name, sealed, *replaces, certificate.as_ref(), meta)?;
         }
         Kind::PlatformBackup(change) => platform_backup::change(state, change, meta)?,
         Kind::RemoveSecret { name } => security::remove_secret(state, name)?,
         Kind::RouteSecret { name, change } => route_secrets::change(state, name, change, meta)?,
-        Kind::CreateToken { hash, role, expires } => {
-            security::create_token(state, hash, *role, *expires, meta)?;
-        }
+        Kind::CreateToken { hash, role, expires } => create_token(state, hash, *role, *expires, meta)?,
         Kind::UseToken { hash, role, user } => security::use_token(state, hash, *role, user, meta)?,
         Kind::RecordCertificate { serial, subject, key_digest, expires } => {
             security::record_certificate(state, serial, subject, key_digest, *expires, meta)?;

@@ -39,25 +39,7 @@ pub fn start(
         return Err(unknown("service", service));
     }
     if let Some((id, holder)) = state.holder(service) {
-        let may_yield = match &holder.kind {
-            OperationKind::Update | OperationKind::Procedure(_) => takes_place(state, service, kind),
-            // The platform restarts members for a change of the spec. A coordinator of 0.1 would refuse this.
-            OperationKind::Restart { .. } if holder.actor == PLATFORM && state.pins_images() => {
-                takes_place(state, service, kind)
-            }
-            OperationKind::Restart { .. } | OperationKind::Switchover { .. } => {
-                replaces_lost(state, service, kind)
-            }
-            OperationKind::Rollback | OperationKind::RollbackTo { .. } => replaces_lost(state, service, kind),
-            OperationKind::Restore(_) | OperationKind::Recall { .. } => *kind == OperationKind::Remove,
-            OperationKind::Upgrade(_) => false,
-            OperationKind::Stop => matches!(kind, OperationKind::Start | OperationKind::Remove),
-            OperationKind::Replace { .. }
-            | OperationKind::Start
-            | OperationKind::Remove
-            | OperationKind::Drill(_) => false,
-        };
-        let stuck = may_yield && holder.needs_operator.is_some()
+        let stuck = may_yield(state, service, kind, holder) && holder.needs_operator.is_some()
             || super::supersedes(state, kind, holder)
             || interrupts_rollout(state, kind, holder);
         let stops = *kind == OperationKind::Stop
@@ -119,6 +101,29 @@ pub fn start(
     bump(state, service, meta);
     event(state, meta, service.as_str(), &reason::operation_started(id, kind.title(), actor));
     Ok(id)
+}
+
+/// Whether a paused operation gives way to a new one of this kind.
+fn may_yield(state: &State, service: &Name, kind: &OperationKind, holder: &Operation) -> bool {
+    match &holder.kind {
+        OperationKind::Update | OperationKind::Procedure(_) => takes_place(state, service, kind),
+        // The platform restarts members for a change of the spec. A coordinator of 0.1 would refuse this.
+        OperationKind::Restart { .. } if holder.actor == PLATFORM && state.pins_images() => {
+            takes_place(state, service, kind)
+        }
+        OperationKind::Restart { .. } | OperationKind::Switchover { .. } => {
+            replaces_lost(state, service, kind)
+        }
+        OperationKind::Rollback | OperationKind::RollbackTo { .. } => replaces_lost(state, service, kind),
+        OperationKind::Restore(_) | OperationKind::Recall { .. } => *kind == OperationKind::Remove,
+
+        OperationKind::Stop => matches!(kind, OperationKind::Start | OperationKind::Remove),
+        OperationKind::Upgrade(_)
+        | OperationKind::Replace { .. }
+        | OperationKind::Start
+        | OperationKind::Remove
+        | OperationKind::Drill(_) => false,
+    }
 }
 
 /// Cancels operation `id` in favour of a new one.

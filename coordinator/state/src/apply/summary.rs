@@ -14,9 +14,7 @@ pub fn of(what: &Kind) -> String {
         }
         Kind::HostLiveness { host, liveness, .. } => format!("host {host} is {liveness:?}"),
         Kind::HostSilence { host, silence } => format!("silence of host {host}: {silence:?}"),
-        Kind::HostImpaired { host, impaired, .. } => {
-            format!("impairment of host {host}: {impaired:?}")
-        }
+        Kind::HostImpaired { host, impaired, .. } => format!("impairment of host {host}: {impaired:?}"),
         Kind::HostFacts { host, .. } => format!("facts of host {host}"),
         Kind::HostInventory { host, found: None } => format!("inventory of host {host} is settled"),
         Kind::HostInventory { host, .. } => format!("inventory of host {host}"),
@@ -30,13 +28,8 @@ pub fn of(what: &Kind) -> String {
         }
         Kind::RestHost { host, .. } => format!("rest of host {host}"),
         Kind::PinImage { service, pin, .. } => format!("pin image {} of service {service}", pin.image),
-        Kind::Deploy { pins, .. } => {
-            format!("deploy {}", Vec::from_iter(pins.values().map(|pin| pin.image.as_str())).join(", "))
-        }
-        Kind::Grant { name, grant, .. } => format!(
-            "let {name} deploy {}",
-            Vec::from_iter(grant.services.iter().map(|it| it.as_str())).join(", ")
-        ),
+        Kind::Deploy { pins, .. } => format!("deploy {}", list(pins.values().map(|pin| &pin.image))),
+        Kind::Grant { name, grant, .. } => format!("let {name} deploy {}", list(&grant.services)),
         Kind::RecordPull(pulled) => format!("record the pulled image of service {}", pulled.service),
         Kind::RaiseFormat { to } => format!("raise the state format to {to}"),
         Kind::RemoveRegistryLogin { registry } => format!("log out of registry {registry}"),
@@ -102,4 +95,8 @@ pub fn of(what: &Kind) -> String {
         Kind::ReleaseBrake => "release the brake".to_owned(),
         Kind::Audit { action } => action.chars().take(1_000).collect(),
     }
+}
+
+fn list(items: impl IntoIterator<Item: ToString>) -> String {
+    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(", ")
 }

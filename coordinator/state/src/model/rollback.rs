@@ -73,12 +73,14 @@ fn is_restricted(route: &RouteSpec) -> bool {
 
 /// The earlier routes with the present restrictions. No removed route returns, because it could bypass them.
 fn restricted(earlier: &[RouteSpec], present: &[RouteSpec]) -> Vec<RouteSpec> {
+    let is_same =
+        |a: &RouteSpec, b: &RouteSpec| a.host == b.host && a.path == b.path && a.gateway == b.gateway;
+    // An added route may have replaced a removed one, and the site must not lose both.
+    let has_removed = earlier.iter().any(|old| present.iter().all(|route| !is_same(old, route)));
     let one = |route: &RouteSpec| {
-        let old = earlier
-            .iter()
-            .find(|old| old.host == route.host && old.path == route.path && old.gateway == route.gateway);
+        let old = earlier.iter().find(|old| is_same(old, route));
         if !is_restricted(route) {
-            return old.cloned();
+            return old.or_else(|| has_removed.then_some(route)).cloned();
         }
         let RouteSpec { allow, basic_auth, forward_auth, login, .. } = route.clone();
         Some(RouteSpec { allow, basic_auth, forward_auth, login, ..old.unwrap_or(route).clone() })
