@@ -47,8 +47,7 @@ fn a_few_seeds_with_rejected_settings_hold_and_a_missing_check_is_caught() {
             panic!("seed {seed} at {} ms: {}\n{}", failure.at, failure.what, failure.history.join("\n"));
         }
     }
-    let unchecked =
-        [1, 5, 9].into_iter().find_map(|seed| muster_sim::settings::run(seed, false).err()).unwrap();
+    let unchecked = muster_sim::settings::run(1, false).map(drop).unwrap_err();
     assert!(unchecked.what.contains("the server rejects"), "{}", unchecked.what);
 }
 
