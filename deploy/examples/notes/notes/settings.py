@@ -5,7 +5,7 @@ import os
 
 import dj_database_url
 from mysite import settings as stock
-from mysite.settings import *  # noqa: F403
+from mysite.settings import *
 
 DEBUG = False
 SECRET_KEY = os.environ["SECRET_KEY"]

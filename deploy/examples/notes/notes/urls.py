@@ -5,7 +5,6 @@ from django.http import HttpRequest, HttpResponse
 from django.urls import path
 from django.views.decorators.csrf import csrf_exempt
 from mysite import urls as stock
-
 from notes.models import Note
 
 TITLE = "Notes"
