@@ -61,7 +61,7 @@ impl Controls {
                 }
                 Err(status) => drop(to.send(Err(status)).await),
             }
-            // If this fails, the container exits by itself, and the job's reconciler removes it.
+            // If this fails, the container still exits, and the job's reconciler removes it.
             propose(&parts, one_off::remove(job)).await.ok();
         });
         self.parts.tasks.spawn("run", OnError::Log, async move {
