@@ -86,7 +86,9 @@ fn require_applicable(checked: &ImportView) -> Result<()> {
         let images = Vec::from_iter(checked.absent.iter().map(|image| clean(image))).join(" ");
         let message =
             format!("the platform is ready, but these images were only on the lost hosts: {images}");
-        let hint = format!("build them, run `muster image push IMAGE` for each, {CONTINUE}");
+        let hint = format!(
+            "run `docker build --tag IMAGE DIRECTORY` and `muster image push IMAGE` for each, {CONTINUE}"
+        );
         return Err(Failure::new(Exit::Paused, message).code("images-not-pushed").hint(hint).into());
     }
     Ok(())

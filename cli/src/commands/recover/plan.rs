@@ -106,7 +106,7 @@ impl Recovery {
             let name = Reference::parse(&pin.image);
             matches!(pin.content, Content::Local { .. })
                 && name.own_name().is_none()
-                && name.registry.is_none()
+                && (name.registry.is_none() || name.is_deployed())
         });
         pushed.map(|pin| pin.image.clone()).collect()
     }

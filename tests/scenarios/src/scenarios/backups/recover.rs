@@ -3,11 +3,11 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use muster_testbed::Host;
+use muster_testbed::{Builder, Host};
 use serde_json::{Value, json};
 
 use super::commands::{self, SOON};
@@ -41,6 +41,7 @@ const SERVICES: &str = r#"  db:
   shop:
     kind: app
     image: muster/busybox:1.35
+    build: .
     command: [sh, -c, "touch /data/alive; ln -sf /run/secrets/token /data/token; exec httpd -f -p 8080 -h /data"]
     networks: [proxy]
     volumes: ["data:/data"]
@@ -80,6 +81,23 @@ fn sql(platform: &Platform, statement: &str) -> Result<String> {
     ])
 }
 
+/// Builds an image with a content of its own on the operator's machine, and runs a command there.
+fn with_image(platform: &Platform, name: &str, arguments: &[&str]) -> Result<()> {
+    let (builder, directory) = (Builder::start(platform.testbed.config())?, tempfile::tempdir()?);
+    let base = builder.image_id(platform.testbed.config(), "busybox")?;
+    fs::write(
+        directory.path().join("Dockerfile"),
+        format!("FROM {base}\nLABEL muster.image=\"\"\nENV NAME={name}\n"),
+    )?;
+    let mut build = Command::new("docker");
+    build.args(["build", "--tag", name]).arg(directory.path());
+    for mut command in [build, platform.cli.command(arguments)] {
+        let output = command.envs(builder.environment().iter().cloned()).output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+    Ok(())
+}
+
 /// Applies the spec and writes the data. Returns a client that trusts the route's certificate.
 fn set_up(platform: &Platform, repository: &Repository, gateway: &Host) -> Result<Client> {
     let (key, certificate) = self_signed(&repository.file("own"), "DNS:shop.example.test")?;
@@ -93,6 +111,7 @@ fn set_up(platform: &Platform, repository: &Repository, gateway: &Host) -> Resul
     );
     platform
         .apply(&(repository.spec(platform, &["verify: never"], &[SERVICES.to_owned(), edge])? + SECRETS))?;
+    with_image(platform, "shop:lost", &["deploy", "shop", "--image", "shop:lost"])?;
     for service in ["db", "shop"] {
         commands::wait_for(platform, service, "last")?;
         platform.wait_healthy(service, SOON)?;
@@ -190,6 +209,13 @@ fn run(lost: &Platform) -> Result<Value> {
 
     let recover = command(platform, &repository, host, &repository.file("passphrase"));
     let (recover, start) = (words(&recover), Instant::now());
+    step("it stops for the deployed image, which is built again", || {
+        let output = platform.cli.output(&recover)?;
+        let text = String::from_utf8_lossy(&output.stderr);
+        let image = text.split_whitespace().rfind(|word| word.starts_with("deploy.invalid/shop:"));
+        let image = image.filter(|_| output.status.code() == Some(4)).with_context(|| text.to_string())?;
+        with_image(platform, image, &["image", "push", image])
+    })?;
     step("the recovery is killed twice", || {
         ["Applying the spec", "Restoring db"].iter().try_for_each(|text| interrupt(platform, &recover, text))
     })?;
