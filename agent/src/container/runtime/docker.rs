@@ -33,8 +33,10 @@ use super::docker_errors::{refused, within};
 use super::docker_logs::{self, LogEntry, LogRange};
 use super::docker_networks::DockerNetworks;
 use super::docker_program::{converse, kill};
+use super::images::{EngineImage, ImageStore};
 use super::networks::engine_network;
 use super::networks::{EngineError as NetworkError, EngineNetwork, NetworkEngine};
+use super::recent::Recent;
 use super::{
     Call, Change, ContainerRuntime, EngineError, Exited, ImageConfig, Input, LABEL_PLATFORM, NewContainer,
     Output, Program,
@@ -65,6 +67,8 @@ pub struct DockerEngine {
     socket: String,
     // Made at the first call and kept: without the socket file there is no client to make.
     client: tokio::sync::OnceCell<Docker>,
+    pub(super) image_list: Recent<Vec<EngineImage>>,
+    pub(super) image_store: Recent<ImageStore>,
 }
 
 impl DockerEngine {
@@ -72,7 +76,12 @@ impl DockerEngine {
     #[must_use]
     pub fn new(socket: &str) -> Arc<Self> {
         let socket = socket.strip_prefix("unix://").unwrap_or(socket).to_owned();
-        Arc::new(Self { socket, client: tokio::sync::OnceCell::new() })
+        Arc::new(Self {
+            socket,
+            client: tokio::sync::OnceCell::new(),
+            image_list: Recent::new(),
+            image_store: Recent::new(),
+        })
     }
 
     async fn network_client(&self) -> Result<DockerNetworks, NetworkError> {
@@ -254,12 +263,9 @@ impl ContainerRuntime for DockerEngine {
 
     fn images(&self) -> Call<'_, Vec<String>> {
         Box::pin(async {
-            let client = self.client().await?;
-            let images = within(READ, client.list_images(None::<ListImagesOptions>)).await?;
-            let names = images.into_iter().flat_map(|image| {
-                let named = image.repo_tags.into_iter().chain(image.repo_digests);
-                named.chain(image.labels.get(LABEL_IMAGE).cloned())
-            });
+            let images = self.list_images(READ).await?.into_iter();
+            let names =
+                images.flat_map(|image| image.tags.into_iter().chain(image.digests).chain(image.label));
             Ok(names.collect())
         })
     }
@@ -411,6 +417,11 @@ impl ContainerRuntime for DockerEngine {
             .filter_map(|events| async move { events })
             .flatten()
             .take_while(|event| futures::future::ready(event.is_ok()))
+            .inspect_ok(|event| {
+                if event.typ == Some(EventMessageTypeEnum::IMAGE) {
+                    self.image_list.invalidate();
+                }
+            })
             .filter_map(|event| async move { event.ok().map(|event| kind_of(&event)) })
             .boxed()
     }

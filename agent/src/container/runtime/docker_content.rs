@@ -86,6 +86,7 @@ impl DockerEngine {
     /// # Errors
     /// Docker refuses or does not respond.
     pub async fn tag_image(&self, image: &str, name: &str) -> Result<(), EngineError> {
+        let _changing = self.image_list.changing();
         let (repo, tag) = name.rsplit_once(':').unwrap_or((name, "latest"));
         let options = TagImageOptions { repo: Some(repo.to_owned()), tag: Some(tag.to_owned()) };
         within(READ, self.client().await?.tag_image(image, Some(options))).await
@@ -129,6 +130,7 @@ impl DockerEngine {
         mut progress: impl FnMut(u64),
     ) -> Result<(), ImageProblem> {
         let client = self.client().await.map_err(|error| unreachable(repository, &error.to_string()))?;
+        let _changing = self.image_list.changing();
         let options = CreateImageOptions {
             from_image: Some(repository.to_owned()),
             tag: Some(digest.to_owned()),
@@ -182,6 +184,7 @@ impl DockerEngine {
             tokio::fs::File::open(context).await.map_err(|error| EngineError::Refused(error.to_string()))?;
         // The client's field has 32 bits, so no build gets more than 2 GiB.
         let memory = Some(i32::try_from(u64::from(order.memory_mib) << 20).unwrap_or(i32::MAX));
+        let _changing = self.image_list.changing();
         let options = BuildImageOptions {
             dockerfile: "Dockerfile".to_owned(),
             t: Some(order.tag.to_owned()),

@@ -34,13 +34,19 @@ const SNAPSHOTTER: &str = "io.containerd.snapshotter.v1";
 const SYSTEM_CONTAINERD: &str = "/run/containerd/containerd.sock";
 const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
 
+impl DockerEngine {
+    pub(super) async fn list_images(&self, patience: Duration) -> Result<Vec<EngineImage>, EngineError> {
+        let client = self.client().await?;
+        let list = async {
+            Ok(client.list_images(None::<ListImagesOptions>).await?.into_iter().map(read).collect())
+        };
+        within(patience, self.image_list.get(Box::pin(list))).await
+    }
+}
+
 impl ImageEngine for DockerEngine {
     fn all(&self) -> Call<'_, Vec<EngineImage>> {
-        Box::pin(async {
-            let client = self.client().await?;
-            let images = within(READ, client.list_images(None::<ListImagesOptions>)).await?;
-            Ok(images.into_iter().map(read).collect())
-        })
+        Box::pin(self.list_images(READ))
     }
 
     fn in_use(&self) -> Call<'_, BTreeSet<String>> {
@@ -53,6 +59,7 @@ impl ImageEngine for DockerEngine {
 
     fn load<'a>(&'a self, archive: &'a Path) -> Call<'a, ()> {
         Box::pin(async move {
+            let _changing = self.image_list.changing();
             let opened = tokio::fs::File::open(archive).await;
             let file = opened.map_err(|error| EngineError::Refused(error.to_string()))?;
             let body = bollard::body_try_stream(ReaderStream::with_capacity(file, BUFFER));
@@ -74,6 +81,7 @@ impl ImageEngine for DockerEngine {
 
     fn take_away<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
         Box::pin(async move {
+            let _changing = self.image_list.changing();
             let options = RemoveImageOptions { force: false, ..RemoveImageOptions::default() };
             let client = self.client().await?;
             within(REMOVE, client.remove_image(name, Some(options), None)).await.map(drop)
@@ -82,9 +90,13 @@ impl ImageEngine for DockerEngine {
 
     fn store(&self) -> Call<'_, ImageStore> {
         Box::pin(async {
-            let info = within(READ, self.client().await?.info()).await?;
-            let config = tokio::fs::read_to_string(CONTAINERD_CONFIG).await.unwrap_or_default();
-            Ok(store_of(info, &config))
+            let client = self.client().await?;
+            let store = async {
+                let info = client.info().await?;
+                let config = tokio::fs::read_to_string(CONTAINERD_CONFIG).await.unwrap_or_default();
+                Ok(store_of(info, &config))
+            };
+            within(READ, self.image_store.get(Box::pin(store))).await
         })
     }
 }

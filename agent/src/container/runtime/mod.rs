@@ -17,6 +17,7 @@ mod docker_resolvers;
 pub mod fake;
 pub mod images;
 pub mod networks;
+mod recent;
 
 use std::collections::BTreeMap;
 use std::io::Write;
