@@ -1,19 +1,8 @@
 //! Times for people: how long ago, and when in UTC.
 
 use muster_model::time::Timestamp;
+pub use muster_model::view::labels::age;
 use time::OffsetDateTime;
-
-/// How long before `now` something was, with one unit: `12s`, `5m`, `3h`, `2d`.
-#[must_use]
-pub fn age(now: Timestamp, then: Timestamp) -> String {
-    let seconds = now.since(then).0 / 1000;
-    match seconds {
-        0..120 => format!("{seconds}s"),
-        120..7_200 => format!("{}m", seconds / 60),
-        7_200..172_800 => format!("{}h", seconds / 3_600),
-        _ => format!("{}d", seconds / 86_400),
-    }
-}
 
 /// `2026-11-24 06:28:41`, UTC.
 #[must_use]

@@ -14,6 +14,7 @@ mod image;
 mod import;
 mod init;
 mod logs;
+mod monitoring;
 mod net;
 mod operator;
 mod platform;
@@ -47,6 +48,7 @@ pub use image::{BuildArgs, ImageCommand, PushArgs, RegistryCommand};
 pub use import::{ComposeArgs, ImportCommand, RdbArgs};
 pub use init::{InitArgs, Part, Profile};
 pub use logs::LogsArgs;
+pub use monitoring::{ApiCommand, NotifyCommand, UiArgs};
 pub use net::NetCommand;
 pub use operator::{OperatorCommand, OperatorRole};
 pub use platform::{AddArgs, CreateArgs, PlatformCommand, SetupArgs, SshArgs, UpgradeArgs};
@@ -76,6 +78,7 @@ Define
 
 Inspect
   status       Show the health of the platform or of one service
+  ui           Open the web console
   ps           List members and their hosts
   top          Show the CPU and memory use of members
   logs         Show the log of a service or of one member
@@ -96,6 +99,7 @@ Operate
   service      Switch over, restart, replace, scale, update, roll back or remove a service
   secret       List, set or rotate secrets and passwords
   drill        Inject a fault and measure downtime and lost writes
+  notify       Test the receivers of notifications
   host         Add, list, cordon, drain, reboot or remove hosts
   net          Check the mesh between hosts
   entry        Move the floating address of a gateway
@@ -116,6 +120,7 @@ Back up
 Client
   context      Import, list or select credentials for platforms
   schema       Print the JSON schema of the spec file
+  api          Use the gRPC API from other programs
   completion   Print a shell completion script
   version      Print the version
 
@@ -217,6 +222,14 @@ pub enum Command {
         #[arg(short, long)]
         watch: bool,
     },
+    /// Open the web console, served from this machine
+    Ui(UiArgs),
+    /// Test the receivers of notifications
+    #[command(subcommand)]
+    Notify(NotifyCommand),
+    /// Use the gRPC API from other programs
+    #[command(subcommand)]
+    Api(ApiCommand),
     /// List members and their hosts
     Ps {
         /// Only this service and its child services

@@ -1,6 +1,8 @@
 //! Talks to the coordinators: any that answers, the leader where it must be, until the answer is there or time is up.
 //! Knows no command.
 
+mod last_known;
+
 use std::any::Any;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -21,12 +23,14 @@ use muster_proto::{PROTOCOL_MAX, PROTOCOL_MIN};
 use muster_runtime::clock::{SharedClock, SystemClock};
 use muster_runtime::context::Context;
 use muster_runtime::dial::{self, Endpoints};
+use muster_runtime::identity::Identity;
 use muster_runtime::keys::NodeKey;
 use muster_runtime::rpc;
 use muster_runtime::secret::Secret;
 use muster_runtime::state_dir::{PRIVATE, write_atomic};
 use muster_runtime::tls::{Credentials, Tls};
 use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -60,6 +64,12 @@ impl Interceptor for Announce {
         rpc::announce(request.metadata_mut());
         Ok(request)
     }
+}
+
+fn control(channel: Channel) -> Control {
+    ControlClient::with_interceptor(channel, Announce)
+        .max_decoding_message_size(rpc::MESSAGE_MAX)
+        .max_encoding_message_size(rpc::MESSAGE_MAX)
 }
 
 fn identity(channel: Channel) -> IdentityClient<InterceptedService<Channel, Announce>> {
@@ -168,10 +178,7 @@ impl Client {
         &self,
         call: &impl AsyncFn(Control) -> Result<tonic::Response<T>, Status>,
     ) -> Result<T, Status> {
-        let channel = self.connected().await?;
-        let client = ControlClient::with_interceptor(channel, Announce)
-            .max_decoding_message_size(rpc::MESSAGE_MAX)
-            .max_encoding_message_size(rpc::MESSAGE_MAX);
+        let client = control(self.connected().await?);
         rpc::within(rpc::CALL, call(client)).await.map(tonic::Response::into_inner)
     }
 
@@ -199,6 +206,25 @@ impl Client {
     pub async fn platform_id(&self) -> Result<String, Status> {
         let mut client = identity(self.connected().await?);
         Ok(rpc::within(rpc::CALL, client.hello(hello())).await?.into_inner().platform_id)
+    }
+
+    /// Whom the context's certificate names.
+    #[must_use]
+    pub fn operator(&self) -> Option<Identity> {
+        self.tls.credentials().map(|own| own.certificate().identity.clone())
+    }
+
+    /// An authenticated connection for another gRPC client: to the leader, or without a quorum to any coordinator.
+    ///
+    /// # Errors
+    /// No coordinator responded.
+    pub async fn raw_connection(&self) -> Result<impl AsyncRead + AsyncWrite + Unpin> {
+        if let Some(leader) =
+            self.status_or_last_known(PATIENCE).await?.coordinators.iter().find(|one| one.leader)
+        {
+            self.endpoints.try_first(self.tunnels.route(&leader.endpoint));
+        }
+        Ok(Box::pin(dial::connect_any(&self.endpoints, &self.tls.client_config()?)).await?.0)
     }
 
     /// The next call is made on a new connection.
@@ -313,20 +339,21 @@ impl Client {
     /// # Errors
     /// No coordinator answered, or with something unreadable.
     pub async fn status(&self, patience: Duration) -> Result<PlatformView> {
-        let view = self
-            .call(patience, async |mut client| client.status(StatusRequest { service: String::new() }).await)
-            .await?;
+        let view =
+            self.call(patience, async |mut client| client.status(StatusRequest::default()).await).await?;
         let view: PlatformView = decode(&view)?;
         self.learn(&view).await;
         Ok(view)
     }
 
+    fn lacks_coordinators(&self, view: &PlatformView) -> bool {
+        let context = lock(&self.context);
+        view.coordinators.iter().any(|one| one.voter && !context.endpoints.contains(&one.endpoint))
+    }
+
     /// A context made on the first coordinator knows only that one: learns the others, so that its loss is no loss.
     async fn learn(&self, view: &PlatformView) {
-        let unknown = {
-            let context = lock(&self.context);
-            view.coordinators.iter().any(|one| one.voter && !context.endpoints.contains(&one.endpoint))
-        };
+        let unknown = self.lacks_coordinators(view);
         let channel = lock(&self.channel).clone();
         if let Some(channel) = channel.filter(|_| unknown && self.can_store()) {
             // Only convenience: the next call with a view tries again.

@@ -16,6 +16,7 @@ pub mod images;
 pub mod import;
 pub mod installed;
 mod instant;
+mod interrupt;
 pub mod manifests;
 pub mod output;
 pub mod pages;

@@ -227,7 +227,7 @@ fn with_failure(operation: &OperationView, view: &PlatformView) -> OperationView
 }
 
 async fn events_from(client: &Client, from: u64) -> Result<Vec<EventView>> {
-    let request = EventsRequest { from, tail: 0, follow: false };
+    let request = EventsRequest { from, tail: 0, follow: false, allow_stale: false };
     let mut stream = client.call(WATCHING, async |mut control| control.events(request).await).await?;
     match collect(&mut stream).await {
         Ok(views) => views.iter().map(decode).collect(),

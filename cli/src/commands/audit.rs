@@ -16,7 +16,7 @@ pub async fn run(app: &App, args: &AuditArgs) -> Result<Exit> {
         return super::exposure::run(app, args).await;
     }
     let tail = args.tail;
-    let request = EventsRequest { from: 0, tail, follow: false };
+    let request = EventsRequest { from: 0, tail, follow: false, allow_stale: false };
     let mut stream = app.client()?.call(PATIENCE, async |mut control| control.audit(request).await).await?;
     let entries: Vec<AuditView> = collect(&mut stream).await?.iter().map(decode).collect::<Result<_>>()?;
     if app.console.is_json() {

@@ -1,7 +1,7 @@
 //! `muster drill`: breaks something on purpose, with an outside hand where one is needed, and prints what it cost.
 
 mod export;
-mod history;
+pub mod history;
 mod outside;
 
 use std::path::Path;
@@ -13,7 +13,6 @@ use muster_model::reason::Signal;
 use muster_model::time::Timestamp;
 use muster_model::view::{OperationState, OperationView};
 use muster_proto::control::start_operation_request::Parameter;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 use self::export::Export;
@@ -26,6 +25,7 @@ use crate::ask::Care;
 use crate::client::Client;
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
+use crate::interrupt::until_interrupted;
 use crate::output::{Table, Tone};
 use crate::pages::{self, drill::DrillReport};
 use crate::{drills, shell, wait};
@@ -86,9 +86,7 @@ async fn execute(
         Some(url) => Some(Box::pin(Probe::open(url, args.outside_ca.as_deref())).await?),
         None => None,
     };
-    crate::images::build::drill_writer(&client, &app.console).await?;
-    let request = op::request("drill", service, String::new(), Some(Parameter::DrillYaml(yaml)));
-    let id = op::start(&client, request).await?;
+    let id = start(&client, &app.console, service, yaml).await?;
     let mut commands = FaultCommands::new(&app.console, args);
     let drill = Box::pin(async {
         let ended = until_interrupted(watch(&client, &app.console, id, &mut commands)).await;
@@ -120,6 +118,12 @@ async fn execute(
     undone.and(ended)
 }
 
+/// Starts a drill, after building its writer if the hosts lack it.
+pub async fn start(client: &Client, console: &Console, service: &str, yaml: String) -> Result<OperationId> {
+    crate::images::build::drill_writer(client, console).await?;
+    op::start(client, op::request("drill", service, String::new(), Some(Parameter::DrillYaml(yaml)))).await
+}
+
 /// Ends a drill that we no longer help along; it would wait for us.
 async fn cancelled(client: &Client, id: OperationId, error: anyhow::Error) -> anyhow::Error {
     match op::steer(client, id, "cancel").await {
@@ -146,7 +150,7 @@ fn value_of<'a>(yaml: &'a str, key: &str) -> Option<&'a str> {
 }
 
 /// The YAML with another value of a key at its top level, or with that key.
-fn replace(yaml: &str, key: &str, value: &str) -> String {
+pub fn replace(yaml: &str, key: &str, value: &str) -> String {
     let head = format!("{key}:");
     let mut lines: Vec<String> = yaml.lines().map(str::to_owned).collect();
     let line = format!("{head} {value}");
@@ -155,29 +159,6 @@ fn replace(yaml: &str, key: &str, value: &str) -> String {
         None => lines.push(line),
     }
     lines.join("\n") + "\n"
-}
-
-/// Ends early, with nothing, at ctrl-c, a request to terminate, or when the terminal is closed.
-async fn until_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
-    let told = async |kind| match signal(kind) {
-        Ok(mut told) => told.recv().await.unwrap_or_default(),
-        Err(_) => std::future::pending().await,
-    };
-    let deaf = ignores_hangup();
-    // Dropping `work` anywhere loses nothing: the drill goes on at the coordinator and is cancelled after this.
-    tokio::select! {
-        done = work => Some(done),
-        _ = tokio::signal::ctrl_c() => None,
-        () = told(SignalKind::terminate()) => None,
-        () = told(SignalKind::hangup()), if !deaf => None,
-    }
-}
-
-/// `nohup` started this: then it goes on without its terminal.
-fn ignores_hangup() -> bool {
-    // A child inherits an ignored signal.
-    let probe = std::process::Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).output();
-    probe.is_ok_and(|output| output.status.success())
 }
 
 async fn watch(

@@ -5,32 +5,39 @@ use muster_model::view::EventView;
 use muster_proto::control::{EventsRequest, View};
 use tonic::Streaming;
 
+use super::status;
 use crate::age::utc;
 use crate::app::App;
 use crate::args::TailArgs;
 use crate::client::{Client, PATIENCE, WATCHING, collect, decode, is_passing};
 use crate::exit::Exit;
 use crate::output::{Table, Tone, clean};
+use crate::pages::stale_heading;
 
 pub async fn run(app: &App, tail: &TailArgs) -> Result<Exit> {
     let client = app.client()?;
-    let request = EventsRequest { from: 0, tail: tail.tail, follow: tail.follow };
+    let request = EventsRequest { from: 0, tail: tail.tail, follow: tail.follow, allow_stale: false };
     if tail.follow { follow(app, &client, request).await } else { list(app, &client, request).await }
 }
 
-async fn list(app: &App, client: &Client, request: EventsRequest) -> Result<Exit> {
+pub async fn fetch(client: &Client, request: EventsRequest) -> Result<Vec<EventView>> {
     let mut stream = client.call(PATIENCE, async |mut control| control.events(request).await).await?;
-    let events: Vec<EventView> = collect(&mut stream).await?.iter().map(decode).collect::<Result<_>>()?;
+    collect(&mut stream).await?.iter().map(decode).collect()
+}
+
+async fn list(app: &App, client: &Client, request: EventsRequest) -> Result<Exit> {
+    let view = client.status_or_last_known(PATIENCE).await?;
+    let events = fetch(client, EventsRequest { allow_stale: view.stale.is_some(), ..request }).await?;
     if app.console.is_json() {
-        app.console.json(&events)?;
-        return Ok(Exit::Ok);
+        status::print_json(app, &events, view.stale.is_some())?;
+        return status::require_current(&view);
     }
     let mut table = Table::new(&["TIME (UTC)", "OBJECT", "MESSAGE"]);
     for event in &events {
         table.row(Tone::Plain, [utc(event.at), event.about.clone(), event.text.clone()]);
     }
-    app.console.say(table.render(app.console.paint))?;
-    Ok(Exit::Ok)
+    app.console.say(stale_heading(&view, app.console.paint) + &table.render(app.console.paint))?;
+    status::require_current(&view)
 }
 
 /// Goes on after a broken connection where it was.
@@ -38,7 +45,7 @@ async fn follow(app: &App, client: &Client, mut request: EventsRequest) -> Resul
     loop {
         let mut stream = client.call(WATCHING, async |mut control| control.events(request).await).await?;
         while let Some(event) = next(&mut stream).await? {
-            request = EventsRequest { from: event.index.0 + 1, tail: 0, follow: true };
+            request = EventsRequest { from: event.index.0 + 1, tail: 0, follow: true, allow_stale: false };
             if app.console.is_json() {
                 app.console.json_line(&event)?;
             } else {

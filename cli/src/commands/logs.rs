@@ -6,7 +6,7 @@ mod merged;
 use std::time::Duration;
 
 use anyhow::Result;
-use muster_model::ids::Slot;
+use muster_model::ids::{MemberId, Slot};
 use muster_model::view::PlatformView;
 use muster_proto::control::{LogData, LogSelection, LogsRequest};
 use muster_runtime::rpc;
@@ -15,7 +15,7 @@ use tonic::{Status, Streaming};
 
 use crate::app::App;
 use crate::args::LogsArgs;
-use crate::client::{Client, PATIENCE, WATCHING, is_passing};
+use crate::client::{Client, PATIENCE, WATCHING, collect, is_passing};
 use crate::exit::{Exit, Failure};
 use crate::output::visible;
 
@@ -50,6 +50,20 @@ pub async fn run(app: &App, args: &LogsArgs) -> Result<Exit> {
         }
         request.tail = OVERLAP;
     }
+}
+
+/// The last lines of one member.
+pub async fn recent(client: &Client, slot: &Slot, member: MemberId) -> Result<Vec<lines::Line>> {
+    let selection = LogSelection { live_member: member.0, ..LogSelection::default() };
+    let request =
+        LogsRequest { slot: slot.to_string(), tail: TAIL, follow: false, selection: Some(selection) };
+    let (mut splitter, mut lines) = (lines::Splitter::default(), Vec::new());
+    for part in collect(&mut open(client, &request, PATIENCE).await?).await? {
+        splitter.timestamps |= part.timestamps;
+        lines.extend(splitter.push(&part.data));
+    }
+    lines.extend(splitter.flush());
+    Ok(lines)
 }
 
 fn request(args: &LogsArgs, slot: &Slot) -> LogsRequest {

@@ -1,5 +1,6 @@
 //! One file per family of commands; here only which is which.
 
+mod api;
 mod apply;
 mod audit;
 mod backup;
@@ -29,6 +30,7 @@ mod maintenance;
 mod man;
 mod metrics;
 mod net;
+mod notify;
 mod op;
 mod operator;
 mod plan;
@@ -44,6 +46,7 @@ mod status;
 mod token;
 mod top;
 mod tunnel;
+mod ui;
 mod upgrade;
 mod upgrade_ssh;
 
@@ -86,6 +89,9 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Deploy(args) => Box::pin(deploy::run(app, &args)).await,
         Command::Spec(command) => spec::run(app, command).await,
         Command::Status { service, watch } => status::run(app, service.as_ref(), watch).await,
+        Command::Ui(args) => Box::pin(ui::run(app, &args)).await,
+        Command::Notify(command) => notify::run(app, command).await,
+        Command::Api(command) => Box::pin(api::run(app, command)).await,
         Command::Ps { service } => status::ps(app, service.as_ref()).await,
         Command::Logs(args) => logs::run(app, &args).await,
         Command::Top { service } => top::run(app, service.as_ref()).await,

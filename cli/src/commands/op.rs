@@ -100,7 +100,7 @@ pub async fn steer(client: &Client, id: OperationId, verb: &str) -> Result<()> {
 }
 
 /// The same in answer to a question; empty = to none.
-async fn answer(client: &Client, id: OperationId, verb: &str, question: String) -> Result<()> {
+pub async fn answer(client: &Client, id: OperationId, verb: &str, question: String) -> Result<()> {
     let request = SteerOperationRequest {
         caller: client.caller(),
         operation: id.0,

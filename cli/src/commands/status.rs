@@ -4,11 +4,16 @@ use std::time::Duration;
 
 use anyhow::Result;
 use muster_model::ids::Name;
-use muster_model::view::{MemberView, PlatformView, ServiceView};
+use muster_model::view::{MemberView, NO_QUORUM_HINT, PlatformView, ServiceView};
+use muster_runtime::error_code;
+use serde::Serialize;
+use serde_json::json;
+use tonic::Status;
 
 use crate::app::App;
 use crate::client::{Client, PATIENCE, WATCHING};
 use crate::exit::{Exit, Failure};
+use crate::output::Paint;
 use crate::pages;
 
 const REDRAW: Duration = Duration::from_secs(1);
@@ -20,13 +25,14 @@ const END_OF_SCREEN: &str = "\x1b[J";
 pub async fn run(app: &App, service: Option<&Name>, watch: bool) -> Result<Exit> {
     let client = app.client()?;
     if !watch {
-        let view = client.status(PATIENCE).await?;
+        let view = client.status_or_last_known(PATIENCE).await?;
+        let exit = require_current(&view);
         if app.console.is_json() {
-            app.console.json(&narrowed(view, service)?)?;
+            print_json(app, &narrowed(view, service)?, exit.is_err())?;
         } else {
             app.console.say(page(app, &view, service)?)?;
         }
-        return Ok(Exit::Ok);
+        return exit;
     }
     if app.console.out_is_terminal {
         app.console.raw(b"\x1b[2J")?;
@@ -38,11 +44,10 @@ pub async fn run(app: &App, service: Option<&Name>, watch: bool) -> Result<Exit>
 }
 
 async fn redraw(app: &App, client: &Client, service: Option<&Name>) -> Result<()> {
-    let view = client.status(WATCHING).await?;
     if app.console.is_json() {
-        return app.console.json_line(&narrowed(view, service)?);
+        return app.console.json_line(&narrowed(client.status(WATCHING).await?, service)?);
     }
-    let page = page(app, &view, service)?;
+    let page = page(app, &client.status_or_last_known(WATCHING).await?, service)?;
     if app.console.out_is_terminal {
         app.console.raw(format!("{HOME}{}{END_OF_SCREEN}", page.replace('\n', END_OF_LINE)).as_bytes())
     } else {
@@ -51,10 +56,26 @@ async fn redraw(app: &App, client: &Client, service: Option<&Name>) -> Result<()
 }
 
 fn page(app: &App, view: &PlatformView, service: Option<&Name>) -> Result<String> {
-    Ok(match service {
-        None => pages::platform(view, app.console.paint),
-        Some(name) => pages::service(view, find(view, name)?, app.console.paint),
-    })
+    // Green would suggest that a stale state is still true.
+    let paint = if view.stale.is_some() { Paint::new(false) } else { app.console.paint };
+    let page = match service {
+        None => pages::platform(view, paint),
+        Some(name) => pages::service(view, find(view, name)?, paint),
+    };
+    Ok(pages::stale_heading(view, app.console.paint) + &page)
+}
+
+/// How a command ends after it has printed this view.
+pub fn require_current(view: &PlatformView) -> Result<Exit> {
+    let Some(stale) = &view.stale else { return Ok(Exit::Ok) };
+    let message = format!("no quorum: the output is the last known state, from {} ago", stale.age_ms);
+    let code = error_code::name(&Status::unavailable(""));
+    Err(Failure::new(Exit::Unreachable, message).code(code).hint(NO_QUORUM_HINT).into())
+}
+
+/// Stale data gets a key of its own, so that a script that ignores the exit code cannot take it as current.
+pub fn print_json(app: &App, value: &impl Serialize, is_stale: bool) -> Result<()> {
+    if is_stale { app.console.json(&json!({ "last_known": value })) } else { app.console.json(value) }
 }
 
 /// Only one service with its children and operations, in the same shape.
@@ -86,12 +107,13 @@ pub fn find<'a>(view: &'a PlatformView, name: &Name) -> Result<&'a ServiceView> 
 }
 
 pub async fn ps(app: &App, service: Option<&Name>) -> Result<Exit> {
-    let view = narrowed(app.client()?.status(PATIENCE).await?, service)?;
+    let view = narrowed(app.client()?.status_or_last_known(PATIENCE).await?, service)?;
+    let (exit, heading) = (require_current(&view), pages::stale_heading(&view, app.console.paint));
     let members: Vec<MemberView> = view.services.into_iter().flat_map(|one| one.members).collect();
     if app.console.is_json() {
-        app.console.json(&members)?;
+        print_json(app, &members, exit.is_err())?;
     } else {
-        app.console.say(pages::members(&members, view.at, app.console.paint))?;
+        app.console.say(heading + &pages::members(&members, view.at, app.console.paint))?;
     }
-    Ok(Exit::Ok)
+    exit
 }

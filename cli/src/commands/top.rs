@@ -12,7 +12,8 @@ use crate::exit::Exit;
 use crate::output::{Table, Tone};
 
 pub async fn run(app: &App, service: Option<&Name>) -> Result<Exit> {
-    let request = StatusRequest { service: service.map(Name::to_string).unwrap_or_default() };
+    let request =
+        StatusRequest { service: service.map(Name::to_string).unwrap_or_default(), allow_stale: false };
     let view = app.client()?.call(PATIENCE, async |mut control| control.top(request.clone()).await).await?;
     let view: TopView = decode(&view)?;
     if app.console.is_json() {

@@ -16,56 +16,21 @@ pub mod setup;
 pub(crate) mod sample;
 
 pub use explain::{explanation, losses};
-pub use operations::{operation_name, operation_title, operation_word, operations};
+pub use muster_model::view::labels::{CREATING, STOPPED, member_state, operation_word, ready_members};
+pub use operations::{operation_name, operation_title, operations};
 pub use plan::{changes, plan};
-pub use platform::{hosts, platform};
+pub use platform::{hosts, platform, stale_heading};
 pub use service::{members, service};
 
-use muster_model::view::{HealthWord, MemberView, ServiceView};
+use muster_model::view::{HealthWord, ServiceView, labels};
 
 use crate::output::Tone;
-
-/// Shown in place of the health of a service that has never been available.
-pub const CREATING: &str = "creating";
-
-/// Shown in place of the health of a service that an operator stopped.
-pub const STOPPED: &str = "stopped";
 
 /// The health of a service for people, and its colour.
 #[must_use]
 pub fn health_word(service: &ServiceView) -> (String, Tone) {
-    if let Some(job) = &service.job {
-        return match &job.last {
-            _ if job.running => ("running".to_owned(), Tone::Plain),
-            Some(last) if last.succeeded => ("succeeded".to_owned(), Tone::Good),
-            Some(_) => ("failed".to_owned(), Tone::Warn),
-            None => ("idle".to_owned(), Tone::Plain),
-        };
-    }
-    match service.health.word {
-        _ if service.stopped => (STOPPED.to_owned(), Tone::Plain),
-        word if service.creating && word != HealthWord::Healthy => (CREATING.to_owned(), Tone::Plain),
-        word => (word.to_string(), tone_of(word)),
-    }
-}
-
-/// The ready members of a service and their total, such as `2/3`. Retiring members fill no slot, and do not count.
-#[must_use]
-pub fn ready_members(service: &ServiceView) -> String {
-    if service.job.is_some() {
-        return "-".to_owned();
-    }
-    let wanted = || service.members.iter().filter(|member| member.state != "retiring");
-    format!("{}/{}", wanted().filter(|member| member.ready).count(), wanted().count())
-}
-
-/// The state of a member for people. JSON keeps the released value.
-#[must_use]
-pub fn member_state(member: &MemberView) -> &str {
-    match member.state.as_str() {
-        "resting" => "maintenance",
-        other => other,
-    }
+    let (label, level) = labels::health_label(service);
+    (label, level.map_or(Tone::Plain, tone_of))
 }
 
 /// The colour of a health word.

@@ -4,6 +4,7 @@ use muster_model::time::Timestamp;
 pub use muster_model::view::operation_name;
 use muster_model::view::{OperationState, OperationView};
 
+use super::operation_word;
 use crate::age::age;
 use crate::output::{Paint, Table, Tone, clean};
 
@@ -11,19 +12,6 @@ use crate::output::{Paint, Table, Tone, clean};
 #[must_use]
 pub fn operation_title(view: &OperationView) -> String {
     format!("{} {} of {}", operation_name(&view.kind), view.id, view.service)
-}
-
-/// The state of an operation for people.
-#[must_use]
-pub const fn operation_word(state: OperationState) -> &'static str {
-    match state {
-        OperationState::Running => "running",
-        OperationState::NeedsOperator => "paused",
-        OperationState::Done => "done",
-        OperationState::Failed => "failed",
-        OperationState::Cancelled => "cancelled",
-        OperationState::RolledBack => "rolled back",
-    }
 }
 
 /// A table of operations, and below it what to do about each that waits for an operator.

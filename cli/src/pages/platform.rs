@@ -1,8 +1,8 @@
 //! `muster status`: the whole platform on one page.
 
 use muster_model::observed::Encryption;
-use muster_model::spec::Size;
 use muster_model::time::Timestamp;
+use muster_model::view::labels::{liveness, scheduling, size};
 use muster_model::view::{CoordinatorView, HostView, Liveness, PlatformView, Scheduling, ServiceView};
 
 use super::{failures, health_word, operations, ready_members, section};
@@ -52,6 +52,28 @@ pub fn platform(view: &PlatformView, paint: Paint) -> String {
         .map(|notice| paint.tone(Tone::Warn, &clean(notice)));
     section(&mut text, paint, "Notices", notices.collect::<Vec<_>>());
     text
+}
+
+/// The lines above a last known state; none above a current one.
+#[must_use]
+pub fn stale_heading(view: &PlatformView, paint: Paint) -> String {
+    let Some(stale) = &view.stale else { return String::new() };
+    let hosts = |reached: bool| {
+        let hosts = view.hosts.iter().filter(|host| stale.reachable_hosts.contains(&host.name) == reached);
+        let names: Vec<&str> = hosts.map(|host| host.name.as_str()).collect();
+        if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+    };
+    let title = format!(
+        "NO QUORUM: last known state of coordinator {}, {} old",
+        clean(&stale.coordinator),
+        stale.age_ms
+    );
+    format!(
+        "{}\nhosts in contact now: {}; not in contact: {}\n\n",
+        paint.tone(Tone::Bad, &title),
+        hosts(true),
+        hosts(false)
+    )
 }
 
 fn coordinators(all: &[CoordinatorView], paint: Paint) -> String {
@@ -132,23 +154,6 @@ fn leader(service: &ServiceView) -> String {
     found.map(|member| format!("{} on {}", member.slot, member.host)).unwrap_or_default()
 }
 
-const fn liveness(liveness: Liveness) -> &'static str {
-    match liveness {
-        Liveness::Ready => "ready",
-        Liveness::Suspect => "suspect",
-        Liveness::Down => "down",
-    }
-}
-
-const fn scheduling(scheduling: Scheduling) -> &'static str {
-    match scheduling {
-        Scheduling::Open => "open",
-        Scheduling::Cordoned => "cordoned",
-        Scheduling::Draining => "draining",
-        Scheduling::Maintenance => "maintenance",
-    }
-}
-
 /// `muster host ls`.
 #[must_use]
 pub fn hosts(all: &[HostView], now: Timestamp, paint: Paint) -> String {
@@ -192,16 +197,6 @@ pub fn hosts(all: &[HostView], now: Timestamp, paint: Paint) -> String {
         );
     }
     table.render(paint)
-}
-
-/// In the largest unit that leaves something to read: `3.8GiB`.
-fn size(bytes: u64) -> String {
-    const MIB: f64 = 1_048_576.0;
-    match bytes {
-        0..1_048_576 => Size(bytes).to_string(),
-        1_048_576..1_073_741_824 => format!("{:.0}MiB", bytes as f64 / MIB),
-        _ => format!("{:.1}GiB", bytes as f64 / MIB / 1024.0),
-    }
 }
 
 fn indent(text: &str) -> String {

@@ -35,6 +35,9 @@ pub fn platform() -> PlatformView {
         operations: vec![operation()],
         backup: None,
         drills: Vec::new(),
+        problems: Vec::new(),
+        entry_points: Vec::new(),
+        stale: None,
         notices: vec!["host h3 is down: 1 more loss stops writes of pg-main".to_owned()],
     }
 }
@@ -65,6 +68,8 @@ fn host(number: u64, liveness: Liveness) -> HostView {
 pub fn service(text: &str, kind: &str, members: u32, word: HealthWord, revision: u64) -> ServiceView {
     let ready = |index: u32| index < 3;
     let member = |index: u32| MemberView {
+        primary: false,
+        caught_up: None,
         slot: Slot { service: name(text), index },
         member: MemberId(u64::from(index)),
         host: name(&format!("h{index}")),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Name;
@@ -11,7 +12,7 @@ use crate::view::ConnView;
 pub const TUNNEL_FEATURE: &str = "tunnels";
 
 /// A single-host connection.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ConnectionView {
     /// Values by part: `url`, `host`, `port` and so on.
     pub parts: BTreeMap<String, String>,
@@ -20,7 +21,7 @@ pub struct ConnectionView {
 }
 
 /// All ways to connect to a service.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ConnDetails {
     /// The service's kind.
     pub kind: Name,
@@ -33,7 +34,7 @@ pub struct ConnDetails {
 }
 
 /// A tunnel that was opened.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct TunnelView {
     /// The service's kind.
     pub kind: Name,

@@ -10,6 +10,7 @@ pub mod release;
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Name;
@@ -29,7 +30,7 @@ pub const IMAGE_NAMES_MAX: usize = 32;
 const BUILD_ARGUMENTS_MAX: usize = 32;
 
 /// How far a host is with an image that is pushed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PushState {
     /// Its agent has not said yet whether it has it.
@@ -90,7 +91,7 @@ impl FromStr for PushState {
 }
 
 /// One push of an image.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct PushView {
     /// SHA-256 of the archive, hex.
     pub sha256: String,
@@ -105,7 +106,7 @@ pub struct PushView {
 }
 
 /// One host of a push.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct PushHostView {
     /// The host.
     pub host: Name,
@@ -118,7 +119,7 @@ pub struct PushHostView {
 }
 
 /// An image of the platform on a host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HeldImage {
     /// `name:tag`, or `name@recipe`.
     pub name: String,
@@ -131,7 +132,7 @@ pub struct HeldImage {
 }
 
 /// Images of the platform on one host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HostImagesView {
     /// The host.
     pub host: Name,

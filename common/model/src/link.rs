@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{HostId, Name};
@@ -56,7 +57,7 @@ impl Links {
 }
 
 /// A cell of the matrix.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CellView {
     /// Who measured.
     pub from: Name,
@@ -71,7 +72,7 @@ pub struct CellView {
 }
 
 /// The whole matrix.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct NetView {
     /// Every ordered pair of hosts.
     pub cells: Vec<CellView>,
@@ -80,7 +81,7 @@ pub struct NetView {
 }
 
 /// Something wrong with a host's network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HostWrong {
     /// The host.
     pub host: Name,

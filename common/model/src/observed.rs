@@ -11,6 +11,7 @@ pub use impairment::Impairment;
 use std::fmt;
 use std::net::Ipv4Addr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{BootId, Generation, MemberId, Name, Revision, Slot, TaskId};
@@ -68,7 +69,7 @@ pub struct EngineStatus {
 }
 
 /// Size and addresses of a host.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HostFacts {
     /// Version of the agent.
     pub agent_version: String,
@@ -389,7 +390,7 @@ impl fmt::Display for TaskOutcome {
 }
 
 /// Something about a host that an operator should know.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, JsonSchema, Serialize, Deserialize)]
 pub struct Condition {
     /// Stable short name, for example `disk-full`, `nft-flushed`, `foreign-plan`.
     pub code: String,

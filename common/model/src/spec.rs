@@ -6,6 +6,7 @@
 mod backup;
 mod build;
 mod drill_schedule;
+mod notify;
 mod repository;
 mod route;
 mod secret;
@@ -16,6 +17,7 @@ mod units;
 pub use backup::*;
 pub use build::*;
 pub use drill_schedule::ScheduledDrill;
+pub use notify::*;
 pub use repository::*;
 pub use route::*;
 pub use secret::*;
@@ -78,6 +80,9 @@ pub struct PlatformSpec {
     /// Drills that the platform runs on a schedule, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drills: BTreeMap<Name, ScheduledDrill>,
+    /// The receivers of notifications, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub notify: BTreeMap<Name, ReceiverSpec>,
     /// The services by name.
     #[serde(default)]
     pub services: BTreeMap<Name, ServiceSpec>,

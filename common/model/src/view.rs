@@ -5,32 +5,41 @@ mod drill_schedule;
 mod failure;
 mod job;
 mod kept;
+pub mod labels;
 
 pub use backup::*;
 pub use drill_schedule::*;
 pub use failure::*;
 pub use job::*;
 pub use kept::*;
+pub use labels::operation_name;
 
 mod major_upgrade;
 mod per_host;
 mod plan_section;
+mod problem;
 mod revision;
 mod secret;
+mod site;
+mod stale;
 mod standby;
 mod top;
 
 pub use major_upgrade::*;
 pub use per_host::*;
 pub use plan_section::*;
+pub use problem::*;
 pub use revision::*;
 pub use secret::*;
+pub use site::*;
+pub use stale::*;
 pub use standby::*;
 pub use top::*;
 
 use std::collections::BTreeMap;
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{HostId, LogIndex, MemberId, Name, OperationId, Revision, Slot};
@@ -38,8 +47,8 @@ use crate::observed::{Condition, Failure, HostFacts};
 use crate::reason::{Reason, Signal, UNTYPED};
 use crate::time::Timestamp;
 
-/// How a service is, in five words.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// The health of a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HealthWord {
     /// As the spec says.
@@ -50,7 +59,7 @@ pub enum HealthWord {
     Critical,
     /// No writes.
     Down,
-    /// Too few members answered lately to know.
+    /// Too few members have responded recently.
     Unknown,
 }
 
@@ -67,17 +76,17 @@ impl fmt::Display for HealthWord {
 }
 
 /// Health with its reasons.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(from = "HealthJson", into = "HealthJson")]
 pub struct Health {
-    /// The word.
+    /// The level.
     pub word: HealthWord,
     /// Why it is not `healthy`; empty if it is.
     pub reasons: Vec<Reason>,
 }
 
 /// [`Health`] in JSON, where `reasons` is a list of texts and `codes` has the code of each.
-#[derive(Serialize, Deserialize)]
+#[derive(JsonSchema, Serialize, Deserialize)]
 struct HealthJson {
     word: HealthWord,
     reasons: Vec<String>,
@@ -102,10 +111,10 @@ impl From<HealthJson> for Health {
 }
 
 /// Liveness of a host.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Liveness {
-    /// Its agent beats.
+    /// Its agent sends heartbeats.
     Ready,
     /// Silent for a moment; nothing moves.
     Suspect,
@@ -114,7 +123,7 @@ pub enum Liveness {
 }
 
 /// Whether a host takes members.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Scheduling {
     /// Takes new members.
@@ -129,7 +138,7 @@ pub enum Scheduling {
 }
 
 /// The whole platform at one index.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct PlatformView {
     /// Its name.
     pub platform: Name,
@@ -153,61 +162,70 @@ pub struct PlatformView {
     pub drills: Vec<DrillScheduleView>,
     /// Things an operator should know, most serious first.
     pub notices: Vec<String>,
+    /// What is broken.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<ProblemView>,
+    /// The entry point of each gateway.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub entry_points: Vec<EntryView>,
+    /// Present if this is the last known state of a coordinator without a quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale: Option<Staleness>,
 }
 
 /// One coordinator.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CoordinatorView {
     /// Its number.
     pub id: u64,
     /// Where it listens.
     pub endpoint: String,
-    /// Leads now.
+    /// It is the leader.
     pub leader: bool,
     /// Has a vote.
     pub voter: bool,
-    /// Answered lately, as the leader knows; absent = the leader does not know.
+    /// It responded to the leader recently; absent if that is unknown.
     pub reachable: Option<bool>,
 }
 
 /// The coordinators in detail.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct GroupView {
-    /// False = no majority answers: this is only what the asked coordinator knew last.
+    /// False without a quorum: this is then the last known state of one coordinator.
     pub agreed: bool,
-    /// The last entry of the asked coordinator's log.
+    /// The last entry of the responding coordinator's log.
     pub last_log: u64,
     /// By number.
     pub coordinators: Vec<CoordinatorDetail>,
 }
 
 /// One coordinator in detail.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CoordinatorDetail {
     /// Its number; never used for another one.
     pub id: u64,
-    /// Its name; absent = it has not told it yet.
+    /// Its name; absent until it has registered.
     pub name: Option<Name>,
     /// Where it listens.
     pub endpoint: String,
     /// The host with that address.
     pub host: Option<Name>,
-    /// Leads now.
+    /// It is the leader.
     pub leader: bool,
     /// Has a vote.
     pub voter: bool,
-    /// It answered the coordinator that was asked.
+    /// The responding coordinator reaches it.
     pub reachable: bool,
-    /// Last entry of the log that it is known to have; absent = nobody leads.
+    /// Last entry of the log that it is known to have; absent without a leader.
     pub matched: Option<u64>,
     /// Entries that it is behind the leader.
     pub lag: Option<u64>,
-    /// Its version; absent = it did not answer.
+    /// Its version; absent if it did not respond.
     pub version: Option<String>,
 }
 
 /// One host.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct HostView {
     /// Its identity.
     pub id: HostId,
@@ -219,7 +237,7 @@ pub struct HostView {
     pub zone: String,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// Whether its agent beats.
+    /// Whether its agent sends heartbeats.
     pub liveness: Liveness,
     /// Since when.
     pub since: Timestamp,
@@ -240,7 +258,7 @@ pub struct HostView {
 }
 
 /// One service.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct ServiceView {
     /// Its name.
     pub name: Name,
@@ -253,7 +271,7 @@ pub struct ServiceView {
     pub owner: Option<Name>,
     /// Revision of its spec.
     pub revision: Revision,
-    /// How it is.
+    /// Its health.
     pub health: Health,
     /// It has never been available yet. People are shown `creating` in place of its health.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -278,7 +296,7 @@ pub struct ServiceView {
     pub pending: Option<String>,
     /// Its members by slot.
     pub members: Vec<MemberView>,
-    /// What it promises: what survives what, and what may be lost.
+    /// Its guarantees: which faults it tolerates, and what may be lost.
     pub promises: Vec<String>,
     /// Versions, quorum, who may take over, what waits for a restart, what happened last; one sentence each.
     #[serde(default)]
@@ -290,7 +308,7 @@ pub struct ServiceView {
 }
 
 /// One member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct MemberView {
     /// Its slot.
     pub slot: Slot,
@@ -304,7 +322,13 @@ pub struct MemberView {
     pub state: String,
     /// `leader`, `replica`, `sync_standby`, ... as the engine says.
     pub role: Option<String>,
-    /// Serves as its role asks.
+    /// It is a primary or a leader.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub primary: bool,
+    /// For a replica: whether it has no significant lag.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caught_up: Option<bool>,
+    /// It serves as its role requires.
     pub ready: bool,
     /// Revision that runs.
     pub revision: Revision,
@@ -319,26 +343,26 @@ pub struct MemberView {
     pub failure: Option<Failure>,
 }
 
-/// How an operation stands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The state of an operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationState {
-    /// Going on.
+    /// In progress.
     Running,
     /// Waits for an operator.
     NeedsOperator,
-    /// Ended well.
+    /// Completed.
     Done,
-    /// Ended badly.
+    /// Failed.
     Failed,
     /// Ended by an operator.
     Cancelled,
-    /// Undid itself.
+    /// Rolled back automatically.
     RolledBack,
 }
 
 /// One operation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct OperationView {
     /// Its number.
     pub id: OperationId,
@@ -346,7 +370,7 @@ pub struct OperationView {
     pub kind: String,
     /// The service that it holds.
     pub service: Name,
-    /// How it stands.
+    /// Its state.
     pub state: OperationState,
     /// What it does now, or why it ended.
     pub step: String,
@@ -361,7 +385,7 @@ pub struct OperationView {
     pub signals: Vec<Signal>,
     /// What to do, if it needs an operator.
     pub remedy: Option<String>,
-    /// When it began.
+    /// When it started.
     pub started: Timestamp,
     /// When it ended.
     pub ended: Option<Timestamp>,
@@ -374,18 +398,6 @@ pub struct OperationView {
     pub failure: Option<MemberFailure>,
 }
 
-/// The kind of an operation for people. JSON keeps the released name.
-#[must_use]
-pub fn operation_name(kind: &str) -> &str {
-    match kind {
-        "etcd-begin-anew" => "etcd-quorum-recovery",
-        "etcd-made-anew" => "etcd-recreate",
-        "mend-slots" => "repair-hash-slots",
-        "recall" => "data-restore",
-        other => other,
-    }
-}
-
 impl OperationView {
     /// Whether its present step has this signal.
     #[must_use]
@@ -395,7 +407,7 @@ impl OperationView {
 }
 
 /// What an apply would change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct PlanView {
     /// Pass it to `apply --at` so that nobody's change in between is overwritten.
     pub index: LogIndex,
@@ -421,7 +433,7 @@ pub struct PlanView {
 }
 
 /// One line of a plan.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ChangeView {
     /// `+`, `-`, `~` (in place), `+/-` (members are re-created).
     pub mark: String,
@@ -434,7 +446,7 @@ pub struct ChangeView {
 }
 
 /// One line of the history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct EventView {
     /// Where in the log.
     pub index: LogIndex,
@@ -464,7 +476,7 @@ impl EventView {
 }
 
 /// Why something is as it is.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ExplainView {
     /// The service or host.
     pub about: String,
@@ -481,7 +493,7 @@ pub struct ExplainView {
 }
 
 /// What a drain would do with one member of a host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HostMember {
     /// One sentence.
     pub text: String,
@@ -490,7 +502,7 @@ pub struct HostMember {
 }
 
 /// One subject of an explanation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ExplainSection {
     /// The subject.
     pub title: String,
@@ -499,7 +511,7 @@ pub struct ExplainSection {
 }
 
 /// What the loss of hosts, or of coordinators, would do now.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct WhatIfView {
     /// What is lost: names of hosts, or addresses of coordinators.
     pub host: String,
@@ -510,23 +522,23 @@ pub struct WhatIfView {
 }
 
 /// What a loss does to one service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct LossView {
     /// The service.
     pub service: Name,
     /// Its kind.
     pub kind: Name,
-    /// Writes go on, perhaps after the leading role has moved.
+    /// Writes continue, perhaps after a failover.
     pub writes: bool,
-    /// Reads go on.
+    /// Reads continue.
     pub reads: bool,
-    /// Writes would go on if one more host, whichever, were lost then.
+    /// Writes would continue after the loss of any further host.
     #[serde(default)]
     pub bears_another: bool,
-    /// When what is lost is there again; empty = nothing of it is lost.
+    /// When the lost members are replaced; empty if it loses none.
     #[serde(default)]
     pub repair: String,
-    /// The leading role is on the host and moves.
+    /// The primary is on the host, and fails over.
     pub moves: bool,
     /// Its members keep data.
     pub data: bool,
@@ -541,7 +553,7 @@ pub struct LossView {
 }
 
 /// One way for clients to connect. Holds a password if the caller may see it.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ConnView {
     /// `write`, `read`, ...
     pub role: String,
@@ -550,7 +562,7 @@ pub struct ConnView {
 }
 
 /// One secret. Never its value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct SecretView {
     /// `<service>/<what>`, or the name under `secrets:` in the spec.
     pub name: String,
@@ -573,17 +585,17 @@ pub struct SecretView {
 }
 
 /// A key that an operator's certificate was issued for.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct OperatorView {
     /// The operator.
     pub name: String,
-    /// `admin`, `operator` or `viewer`.
+    /// `admin`, `operator`, `deployer` or `viewer`.
     pub role: String,
     /// Beginning of the key's SHA-256, hex.
     pub key: String,
     /// Serial of the newest certificate of that key.
     pub serial: String,
-    /// Until when it is good.
+    /// When it expires.
     pub expires: Timestamp,
     /// Why the key was revoked, once it was.
     pub revoked: Option<String>,
@@ -593,7 +605,7 @@ pub struct OperatorView {
 }
 
 /// The CAs that are trusted, and how far a rotation is.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CaView {
     /// The one that signs, and the one before during a rotation.
     pub cas: Vec<CaLine>,
@@ -603,23 +615,26 @@ pub struct CaView {
     pub rotated: Option<Timestamp>,
     /// What the rotation waits for.
     pub waits: Vec<CaWait>,
+    /// All certificates in use.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub certificates: Vec<CertificateView>,
 }
 
 /// One CA.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CaLine {
     /// SHA-256 of its certificate, hex: what join tokens pin.
     pub digest: String,
     /// It signs; otherwise it is only trusted still.
     pub signs: bool,
-    /// When it was made.
+    /// When it was created.
     pub made: Timestamp,
-    /// Until when it is good.
+    /// When it expires.
     pub expires: Timestamp,
 }
 
-/// Somebody who has not followed a rotation of the CA yet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A certificate holder that has not followed a rotation of the CA yet.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CaWait {
     /// `coordinator`, `host` or `service`.
     pub what: String,
@@ -630,7 +645,7 @@ pub struct CaWait {
 }
 
 /// One entry of the audit chain.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct AuditView {
     /// Where in the log.
     pub index: LogIndex,
@@ -642,8 +657,8 @@ pub struct AuditView {
     pub action: String,
 }
 
-/// A problem in a spec file, with its place and its remedy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A problem in a spec file, with its position and a hint.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Diagnostic {
     /// Line from 1.
     pub line: u64,

@@ -168,7 +168,11 @@ pub async fn probe(endpoints: &Endpoints, tls: &Arc<ClientConfig>) -> Result<Pee
     connect_any(endpoints, tls).await.map(|(_, certificate)| certificate)
 }
 
-async fn connect_any(
+/// A connection to the first endpoint that responds, and that coordinator's certificate.
+///
+/// # Errors
+/// None does.
+pub async fn connect_any(
     endpoints: &Endpoints,
     tls: &Arc<ClientConfig>,
 ) -> Result<(TlsStream<net::Stream>, PeerCertificate), Unreachable> {

@@ -80,7 +80,7 @@ pub(crate) fn check_retention(retention: Option<Span>, places: &Places, path: &s
     Some(places.diagnostic(path, format!("{span} is out of range"), "use 1h to 3650d; 14d is typical"))
 }
 
-fn ca_problem(text: &str) -> Option<String> {
+pub(crate) fn ca_problem(text: &str) -> Option<String> {
     if text.len() > CA_LEN_MAX {
         return Some(format!("the certificates have {} bytes; the limit is {CA_LEN_MAX}", text.len()));
     }

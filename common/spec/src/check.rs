@@ -36,6 +36,7 @@ pub(crate) fn check(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     found.extend(crate::images::check(&spec.images, places));
     found.extend(crate::host_mounts::check(&spec.host_mounts, places));
     found.extend(crate::secrets::check(&spec.secrets, places));
+    found.extend(crate::notify::check(spec, places));
     found.extend(spec.backup.iter().flat_map(|backup| crate::backup::check(backup, places)));
     for (name, service) in &spec.services {
         check_service(name, service, places, &mut found);
@@ -69,7 +70,7 @@ pub(crate) fn not_mappings(value: &Value, places: &Places) -> Vec<Diagnostic> {
     for key in ["backup", "host_mounts", "images", "sized_for"] {
         value.get(key).into_iter().for_each(|section| judge(key.to_owned(), section));
     }
-    for key in ["drills", "mesh", "networks", "secrets", "services"] {
+    for key in ["drills", "mesh", "networks", "notify", "secrets", "services"] {
         let Some(section) = value.get(key) else { continue };
         judge(key.to_owned(), section);
         for (name, entry) in section.as_object().into_iter().flatten().filter(|_| key != "mesh") {

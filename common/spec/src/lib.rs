@@ -10,6 +10,7 @@ mod host_mounts;
 mod images;
 mod library_errors;
 mod limits;
+mod notify;
 mod parse;
 mod phase;
 mod places;

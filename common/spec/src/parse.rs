@@ -47,12 +47,14 @@ pub fn parse_with_kinds(yaml: &str, kinds: SchemaOf<'_>) -> Result<Parsed, Vec<D
     let (value, places) = tree.into_value().map_err(first)?;
     let mut flat = check::not_mappings(&value, &places);
     flat.extend(crate::backup::check_forms(&value, &places));
+    flat.extend(crate::notify::check_forms(&value, &places));
     if !flat.is_empty() {
         return Err(first(flat));
     }
     let mut spec =
         typed(&value, &places).map_err(|found| first(with_others(value.clone(), &places, found)))?;
     keep_egress(&value, &mut spec);
+    crate::notify::declare_secrets(&mut spec);
     let found = check::check(&spec, &places);
     if found.is_empty() { Ok(Parsed { spec, places }) } else { Err(first(found)) }
 }

@@ -6,5 +6,6 @@ pub mod group;
 pub mod log_time;
 pub mod membership;
 pub mod proposer;
+pub mod quorum;
 pub mod replica;
 pub mod wall_clock;

@@ -15,6 +15,7 @@ mod format;
 pub(crate) mod image_queries;
 mod images;
 mod liveness;
+mod notify;
 mod observe;
 mod pins;
 mod platform_snapshots;
@@ -80,6 +81,8 @@ impl Leader {
             self.copy_images(),
             self.obtain_route_secrets(),
             self.keep_entry_points(),
+            self.announce_problems(),
+            self.deliver_notifications(),
             self.keep_platform_snapshots(),
             self.give_keepsakes()
         );

@@ -30,6 +30,7 @@ use crate::cluster::log_time::LogTime;
 use crate::cluster::membership;
 use crate::cluster::membership::Lost;
 use crate::cluster::proposer::{ChangeError, Proposer};
+use crate::cluster::quorum::Quorum;
 use crate::cluster::replica::Replica;
 use crate::cluster::wall_clock::{self, FilteredClock};
 use crate::leader;
@@ -87,6 +88,8 @@ pub struct Parts {
     pub tunnels: TunnelSessions,
     /// What this node heard of hosts while it leads.
     pub heard: Heard,
+    /// Its contact with a quorum and with agents.
+    pub quorum: Quorum,
     /// The traces in progress.
     pub traces: Traces,
     /// Random text of this process.
@@ -129,6 +132,7 @@ pub async fn run(home: &DataDir, wish: &RunOptions, metrics: ListenAddress) -> R
     admin::serve(admin_socket, &parts);
     snapshots::start(home, &parts, wish.snapshots);
     sweep_images(&parts);
+    crate::notify::quorum::start(&parts);
     telemetry::start(&parts, metrics);
     wait_for_end(home, &parts, terminated).await
 }
@@ -261,6 +265,7 @@ async fn take_part(
         tunnels: TunnelSessions::default(),
         spool: Spool::new(&home.path("images")),
         heard: Heard::default(),
+        quorum: Quorum::default(),
         traces: Traces::default(),
         run: random_text()?,
         tls: Arc::clone(tls),

@@ -88,6 +88,7 @@ pub const ROWS: &[(&str, Rule)] = &[
     ("/muster.control.v1.Control/Registries", READERS),
     ("/muster.control.v1.Control/Net", READERS),
     ("/muster.control.v1.Control/Audit", ADMINS),
+    ("/muster.control.v1.Control/TestNotify", OPERATORS),
     ("/muster.raft.v1.Raft/Hello", COORDINATORS),
     ("/muster.raft.v1.Raft/Append", COORDINATORS),
     ("/muster.raft.v1.Raft/Vote", COORDINATORS),

@@ -93,6 +93,7 @@ impl Agents for AgentSessions {
         if hello.boot.is_empty() || hello.boot.len() > BOOT_LEN_MAX {
             return Err(Status::invalid_argument(format!("boot: 1 to {BOOT_LEN_MAX} characters")));
         }
+        self.parts.quorum.contacted_by(&host, self.clock.monotonic());
         let at_home = self.replica.state().hosts.get(&host).is_some_and(|row| row.address == address);
         let run = AgentRun { boot: BootId(hello.boot), address, at_home };
         let (number, from) = match self.sessions.begin(&host, run, self.clock.monotonic()) {

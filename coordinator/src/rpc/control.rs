@@ -15,6 +15,7 @@ mod jobs;
 mod keys;
 mod major_upgrade;
 mod net;
+mod notify;
 mod permit;
 mod pins;
 mod registries;
@@ -37,7 +38,6 @@ use bytes::Bytes;
 use muster_core::apply::CLIENT_LEN_MAX;
 use muster_core::plan::secrets::{list as list_passwords, list_declared};
 use muster_core::query::spec_file::Options;
-use muster_core::query::view::{self, Local};
 use muster_core::query::{dry_run, explain, view as views, what_if};
 use muster_core::state::command::Caller;
 use muster_core::state::key_holders;
@@ -45,7 +45,7 @@ use muster_core::state::{Host, State};
 use muster_model::ids::{HostId, Name, OperationId, Slot};
 use muster_model::spec::PlatformSpec;
 use muster_model::time::Timestamp;
-use muster_model::view::{CoordinatorView, Diagnostic, PlanView};
+use muster_model::view::{CoordinatorView, Diagnostic, PlanView, Staleness};
 use muster_proto::control as pb;
 use muster_proto::control::control_server::Control;
 use muster_runtime::access;
@@ -59,6 +59,7 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::cluster::group;
+use crate::cluster::quorum;
 use crate::leader::sessions::json;
 use crate::lifecycle::run::Parts;
 use crate::rpc::errors;
@@ -67,6 +68,8 @@ use client::Client;
 
 /// Longest wait for a state that reflects everything acknowledged before the call.
 const READ: Duration = Duration::from_secs(5);
+/// The same before the last known state is returned instead.
+const READ_OR_STALE: Duration = Duration::from_millis(400);
 
 type Views = Pin<Box<dyn Stream<Item = Result<pb::View, Status>> + Send>>;
 type Snapshot = Pin<Box<dyn Stream<Item = Result<pb::SnapshotData, Status>> + Send>>;
@@ -99,13 +102,13 @@ impl Controls {
         state.at.max(self.parts.time.now())
     }
 
-    fn local(&self, state: &State) -> Local {
-        let shown = |host| self.parts.heard.shown(state, host, &self.parts.clock);
-        Local {
-            now: self.now(state),
-            coordinators: group::views(&self.parts.consensus),
-            liveness: state.hosts.keys().filter_map(|host| Some((host.clone(), shown(host)?))).collect(),
-        }
+    /// Like [`Self::read`], for a request that may accept the last known state.
+    async fn read_or_stale(&self, allow_stale: bool) -> Result<(Arc<State>, Option<Staleness>), Status> {
+        Ok(if allow_stale {
+            quorum::read(&self.parts, READ_OR_STALE).await
+        } else {
+            (self.read().await?, None)
+        })
     }
 
     /// Validates a spec file and applies it with the pins in `pins`, which is JSON.
@@ -227,9 +230,9 @@ impl Control for Controls {
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::View>, Status> {
         let permit = self.permit(&request).await?;
+        let (state, stale) = self.read_or_stale(request.get_ref().allow_stale).await?;
         let (client, only) = (Client::of(&request), request.into_inner().service);
-        let state = self.read().await?;
-        let mut platform = view::platform(&state, &self.local(&state))
+        let mut platform = crate::status::platform(&self.parts, &state, stale)
             .ok_or_else(|| Status::unavailable("the platform is not ready"))?;
         permit.narrow(&mut platform);
         if !only.is_empty() {
@@ -351,13 +354,20 @@ impl Control for Controls {
     }
 
     async fn events(&self, request: Request<pb::EventsRequest>) -> Result<Response<Views>, Status> {
-        self.read().await?;
+        self.read_or_stale(request.get_ref().allow_stale).await?;
         Ok(Response::new(self.follow_events(request.into_inner())))
     }
 
     async fn audit(&self, request: Request<pb::EventsRequest>) -> Result<Response<Views>, Status> {
-        let state = self.read().await?;
+        let (state, _) = self.read_or_stale(request.get_ref().allow_stale).await?;
         Ok(Response::new(streams::audit(&state, &request.into_inner())))
+    }
+
+    async fn test_notify(
+        &self,
+        request: Request<pb::TestNotifyRequest>,
+    ) -> Result<Response<pb::View>, Status> {
+        Ok(view(&self.test_receivers(actor(&request)?, &request.get_ref().receiver).await?))
     }
 
     async fn logs(&self, request: Request<pb::LogsRequest>) -> Result<Response<Lines>, Status> {

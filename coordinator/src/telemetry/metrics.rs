@@ -5,16 +5,13 @@ use std::net::IpAddr;
 
 use http::Request;
 use muster_consensus::Status;
-use muster_core::query::metrics::{self, Outside};
-use muster_model::time::{Millis, Timestamp};
-use muster_runtime::certificate::CaFacts;
+use muster_core::query::metrics;
 use muster_runtime::metrics::{ListenAddress, Page, Reply, flag, serve};
 use muster_runtime::net::Listener;
 use muster_runtime::simulated;
 use tokio::sync::Semaphore;
 
 use crate::cluster::group;
-use crate::lifecycle::init::certificate_life;
 use crate::lifecycle::run::Parts;
 
 /// The platform's page is computed for one scrape at a time, so that scrapes take at most one core.
@@ -87,12 +84,7 @@ async fn with_platform(parts: &Parts, mut page: Page) -> String {
     let permit = COMPUTING.acquire().await;
     add_group(&mut page, &parts.consensus.status());
     let state = parts.replica.state();
-    let cas = CaFacts::all(&parts.authority.ca_pem()).unwrap_or_default();
-    let outside = Outside {
-        now: state.at.max(parts.time.now()),
-        ca_expires: cas.first().map(|ca| Timestamp(ca.not_after.saturating_mul(1_000))),
-        certificate_life: Millis::from(certificate_life()),
-    };
+    let outside = crate::status::outside(parts, &state);
     let encoded = simulated::blocking(move || {
         let _permit = permit;
         for sample in metrics::platform(&state, &outside) {

@@ -38,6 +38,8 @@ enum What {
     },
     /// Memory of coordinators with many hosts; simulated agents with real sessions
     Scale(Size),
+    /// Render time of the web console, and the cost of ten tabs beside that of one
+    Console(Size),
     /// Length of a decision with many hosts, and how it grows
     Decisions(Size),
 }
@@ -59,6 +61,7 @@ async fn main() -> Result<ExitCode> {
             control::control(control::Wish { etcd, rounds, span: Duration::from_secs(seconds) }).await?
         }
         What::Scale(size) => scale::scale(size.hosts, size.members).await?,
+        What::Console(size) => scale::console(size.hosts, size.members).await?,
         What::Decisions(size) => scale::decisions(size.hosts, size.members)?,
     };
     println!("{missed} bars missed");

@@ -181,6 +181,12 @@ impl Cluster {
 
     /// Runs the CLI with a context, its clock moved as the first coordinator's.
     pub async fn cli(&self, context: &Path, arguments: &[&str]) -> Ended {
+        node::finish(self.command(context, arguments)).await
+    }
+
+    /// The command that [`Self::cli`] runs. Its process is killed when it is dropped.
+    #[must_use]
+    pub fn command(&self, context: &Path, arguments: &[&str]) -> Command {
         let mut command = Command::new(programs::cli());
         command
             .arg("--context")
@@ -189,7 +195,7 @@ impl Cluster {
             .env("HOME", self.root.path())
             .kill_on_drop(true);
         node::move_clock(&mut command, self.nodes[0].clock);
-        node::finish(command).await
+        command
     }
 
     /// Serial number of a context's certificate.

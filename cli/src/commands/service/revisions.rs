@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use muster_model::ids::{Name, OperationId};
-use muster_model::view::{HistoryView, RevisionCause, RevisionView, RollbackView};
+use muster_model::view::{HistoryView, RollbackView, labels};
 use muster_proto::control::{HistoryRequest, RollbackRequest};
 
 use super::explained;
@@ -41,7 +41,7 @@ pub async fn history(app: &App, service: &Name) -> Result<Exit> {
             Some(one.revision.to_string()),
             one.at.map(utc),
             one.actor.clone(),
-            change(one),
+            labels::revision_change(one),
             one.commit.clone(),
             served,
         ];
@@ -51,15 +51,6 @@ pub async fn history(app: &App, service: &Name) -> Result<Exit> {
         );
     }
     app.console.say(table.render(app.console.paint)).map(|()| Exit::Ok)
-}
-
-fn change(one: &RevisionView) -> Option<String> {
-    Some(match one.cause {
-        RevisionCause::Deploy => format!("deploy {}", one.image.as_deref()?.rsplit(':').next()?),
-        RevisionCause::Rollback { to } => format!("rollback to {to}"),
-        RevisionCause::Change if one.revision.0 == 1 => "created".to_owned(),
-        RevisionCause::Change => Some(one.changed.join(", ")).filter(|text| !text.is_empty())?,
-    })
 }
 
 pub async fn roll_back(app: &App, args: &RollbackArgs) -> Result<Exit> {

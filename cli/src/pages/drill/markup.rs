@@ -35,7 +35,7 @@ pub fn html(report: &DrillReport, all: &[DrillReport]) -> Result<String> {
     values["trend"] = charts::trend(report, all).into();
     values["timeline"] = timeline.collect();
     values["trimmed"] = report.trimmed.into();
-    render(include_str!("page.html"), values)
+    render(&include_str!("page.html").replace("/* theme */\n", muster_ui::THEME), values)
 }
 
 /// One test suite with the run as its test case.

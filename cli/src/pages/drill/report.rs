@@ -146,6 +146,21 @@ impl DrillReport {
         format!("RTO {}, {}", super::span(self.main.rto_ms), self.main.losses())
     }
 
+    /// The parts that the web console shows.
+    #[must_use]
+    pub fn for_console(&self) -> muster_ui::DrillResult {
+        muster_ui::DrillResult {
+            drill: self.drill.clone(),
+            fault: self.what(),
+            verdict: self.verdict().word(),
+            problem: self.problem(),
+            rto: self.measured_rto(),
+            limit: self.thresholds.rto_ms,
+            losses: self.main.losses(),
+            phases: self.main.phases(),
+        }
+    }
+
     /// Removes the timeline's events for these lines of the operation's log, which were printed as progress.
     pub fn omit(&mut self, log: &[(Timestamp, String)]) {
         self.timeline

@@ -530,7 +530,13 @@ impl Control for Fake {
         self.script().ca_mark = mark(self.ca.pem());
         let (digest, long_ago) = (self.ca.digest().to_string(), Timestamp(0));
         let cas = vec![CaLine { digest, signs: true, made: long_ago, expires: long_ago }];
-        Ok(Response::new(view(&CaView { cas, begun: None, rotated: None, waits: Vec::new() })))
+        Ok(Response::new(view(&CaView {
+            certificates: Vec::new(),
+            cas,
+            begun: None,
+            rotated: None,
+            waits: Vec::new(),
+        })))
     }
 
     async fn rotate_ca(&self, _: Request<RotateCaRequest>) -> Answer<Changed> {
@@ -672,6 +678,10 @@ impl Control for Fake {
         let json = r#"[{"host":"h1","images":[{"name":"app:1","id":"sha256:00","bytes":3145728,"needed":true}]},
             {"host":"h2","images":null}]"#;
         Ok(Response::new(View { json: json.into() }))
+    }
+
+    async fn test_notify(&self, _: Request<muster_proto::control::TestNotifyRequest>) -> Answer<View> {
+        Err(Status::unimplemented("tested with real coordinators"))
     }
 
     async fn net(&self, _: Request<NetRequest>) -> Answer<View> {

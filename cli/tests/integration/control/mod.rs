@@ -74,6 +74,9 @@ fn status(at: u64, word: HealthWord, operations: Vec<OperationView>) -> Platform
         operations,
         backup: None,
         drills: Vec::new(),
+        problems: Vec::new(),
+        entry_points: Vec::new(),
+        stale: None,
         notices: Vec::new(),
     }
 }

@@ -1,5 +1,6 @@
 //! What a backup container reports.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::time::Timestamp;
@@ -61,7 +62,7 @@ pub enum OrderState {
 }
 
 /// A complete backup.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupInfo {
     /// Unique in its lineage: pgBackRest's label, or the UTC time of its start, such as `20260301T030000Z`.
@@ -88,7 +89,7 @@ pub struct BackupInfo {
 }
 
 /// A failure of an order or of the archive.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupError {
     /// A stable code, such as `repository-unreachable`.
@@ -100,7 +101,7 @@ pub struct BackupError {
 }
 
 /// The condition of a WAL or binary log archive.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Archive {
     /// The lineage that this describes.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::reference::Reference;
@@ -14,7 +15,7 @@ pub const PINS_FEATURE: &str = "image-pins";
 pub const PINNED_PREFIX: &str = "pinned.invalid/";
 
 /// The content that an image name is pinned to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Content {
     /// A manifest in a registry; each host pulls it by digest.
@@ -73,7 +74,7 @@ pub fn tag_digits(id: &str) -> String {
 }
 
 /// Why an image cannot be had.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ImageProblem {
     /// The cause.
     pub code: ProblemCode,
@@ -84,7 +85,7 @@ pub struct ImageProblem {
 }
 
 /// Causes of an [`ImageProblem`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProblemCode {
     /// The registry has no such repository or tag.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::pin::{Content, ImageProblem, RegistryLogin};
@@ -111,7 +112,7 @@ pub struct Exported {
 }
 
 /// A pin that an apply is to record for a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Pin {
     /// The image name.
     pub image: String,
@@ -120,7 +121,7 @@ pub struct Pin {
 }
 
 /// What applying a spec means for its images.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ImagePlan {
     /// Pins to pass to the apply, by service.
     pub pins: BTreeMap<Name, Pin>,
@@ -140,7 +141,7 @@ pub struct ImagePlan {
 }
 
 /// A stored registry login, without its password.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct RegistryView {
     /// `host[:port]`.
     pub registry: String,

@@ -1,5 +1,6 @@
 //! The quarantine: the data directories that a host keeps after their members have left its plan.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{MemberId, Slot};
@@ -11,7 +12,7 @@ pub const QUARANTINE_FEATURE: &str = "quarantine";
 pub const QUARANTINED_MAX: usize = 200;
 
 /// One directory in the quarantine.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Quarantined {
     /// The member that it belonged to.
     pub member: MemberId,

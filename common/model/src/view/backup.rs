@@ -1,5 +1,6 @@
 //! What operators are shown about backups.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::{Archive, BackupError, BackupInfo};
@@ -7,7 +8,7 @@ use crate::ids::LogIndex;
 use crate::time::{Millis, Timestamp};
 
 /// The backups of one service.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupView {
     /// The lineage that it writes to.
@@ -46,7 +47,7 @@ pub struct BackupView {
 }
 
 /// The snapshots of the platform's spec and secrets.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlatformBackupView {
     /// `backup.repository`.
@@ -64,7 +65,7 @@ pub struct PlatformBackupView {
 }
 
 /// The instants that a restore can reach.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Window {
     /// The oldest.
     pub from: Timestamp,
@@ -75,7 +76,7 @@ pub struct Window {
 }
 
 /// A period for which the archive has no log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Gap {
     /// When log was first lost.
     pub from: Timestamp,
@@ -84,7 +85,7 @@ pub struct Gap {
 }
 
 /// A backup or a verification that has not ended.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Activity {
     /// When it started; absent while it waits.
     pub started: Option<Timestamp>,
@@ -95,7 +96,7 @@ pub struct Activity {
 }
 
 /// The result of restoring a backup as a test.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Verification {
     /// The backup's id.
@@ -128,7 +129,7 @@ impl Verification {
 }
 
 /// A condition that raises an alert.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct BackupProblem {
     /// Which one.
     pub kind: ProblemKind,
@@ -137,7 +138,7 @@ pub struct BackupProblem {
 }
 
 /// The kinds of [`BackupProblem`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemKind {
     /// The last backup failed.

@@ -1,12 +1,13 @@
 //! The state of a scheduled drill, as operators are shown it.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Name, OperationId};
 use crate::time::Timestamp;
 
 /// One entry of the spec's `drills`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct DrillScheduleView {
     /// Its name.
     pub name: Name,
@@ -27,7 +28,7 @@ pub struct DrillScheduleView {
 }
 
 /// The result of a scheduled run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct DrillRun {
     /// Its operation, which identifies its report.
     pub operation: OperationId,
@@ -44,7 +45,7 @@ pub struct DrillRun {
 }
 
 /// How a scheduled run ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DrillVerdict {
     /// It met its thresholds.
@@ -71,7 +72,7 @@ impl DrillVerdict {
 }
 
 /// A window in which the drill did not run, or was cancelled.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct DrillSkip {
     /// When that was decided.
     pub at: Timestamp,

@@ -1,5 +1,6 @@
 //! The failure of a member as a part of an operation, and the removal of log lines from views.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{OperationView, PlatformView};
@@ -7,7 +8,7 @@ use crate::ids::Slot;
 use crate::observed::Failure;
 
 /// The member that an operation stopped at.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct MemberFailure {
     /// Its slot.
     pub slot: Slot,

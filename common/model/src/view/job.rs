@@ -1,11 +1,12 @@
 //! The state of a job, as operators are shown it.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::time::Timestamp;
 
 /// The runs of one job.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct JobView {
     /// The number of the newest run; 0 if there has been none.
     pub runs: u64,
@@ -18,7 +19,7 @@ pub struct JobView {
 }
 
 /// How a run ended.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct JobResultView {
     /// The number of the run.
     pub run: u64,

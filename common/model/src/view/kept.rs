@@ -1,5 +1,6 @@
 //! Data that is kept on hosts without being in use, and the result of a restore.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::BackupInfo;
@@ -7,7 +8,7 @@ use crate::ids::Name;
 use crate::time::Timestamp;
 
 /// Why data was kept.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum KeptReason {
     /// `muster service remove --keep-data`.
@@ -38,7 +39,7 @@ impl KeptReason {
 }
 
 /// A kept set, or one directory that belongs to none.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct KeptView {
     /// The set's number, or `HOST/DIRECTORY`.
     pub id: String,
@@ -61,7 +62,7 @@ pub struct KeptView {
 }
 
 /// The result of the operations `restore` and `recall`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RestoreResult {
     /// The backup that was restored.

@@ -1,11 +1,12 @@
 //! The preview of `muster service upgrade`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Name;
 
 /// A major upgrade that can start.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct MajorUpgradeView {
     /// The service.
     pub service: Name,

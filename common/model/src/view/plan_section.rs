@@ -1,5 +1,6 @@
 //! Titled groups of lines in a plan.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::PlanView;
@@ -8,7 +9,7 @@ use super::PlanView;
 pub type Topic = (&'static str, &'static str);
 
 /// The lines of a plan on one topic.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct PlanSection {
     /// Stable code of the topic.
     pub code: String,

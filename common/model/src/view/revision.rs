@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::ChangeView;
@@ -9,7 +10,7 @@ use crate::ids::{LogIndex, Name, Revision};
 use crate::time::Timestamp;
 
 /// What created a revision.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(tag = "cause", rename_all = "snake_case")]
 pub enum RevisionCause {
     /// `muster apply`, or a command that changes a setting.
@@ -25,7 +26,7 @@ pub enum RevisionCause {
 }
 
 /// One revision of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct RevisionView {
     /// Its number.
     pub revision: Revision,
@@ -53,7 +54,7 @@ pub struct RevisionView {
 }
 
 /// The revisions of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HistoryView {
     /// Newest first.
     pub revisions: Vec<RevisionView>,
@@ -68,7 +69,7 @@ pub struct HistoryView {
 }
 
 /// What a rollback would do.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct RollbackView {
     /// The newest revision.
     pub from: Revision,
@@ -83,7 +84,7 @@ pub struct RollbackView {
 }
 
 /// The spec in force.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct SpecView {
     /// The last applied file, with its variables filled in.
     pub applied: String,
@@ -96,7 +97,7 @@ pub struct SpecView {
 }
 
 /// The limits of a deployer's key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Grant {
     /// The apps that it may deploy.
     pub services: BTreeSet<Name>,

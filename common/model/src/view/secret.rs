@@ -1,5 +1,6 @@
 //! What operators are shown of declared secrets.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Name;
@@ -8,7 +9,7 @@ use crate::ids::Name;
 pub const SECRET_NOT_SET: &str = "secret-not-set";
 
 /// What the spec says about a secret of applications and routes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Declaration {
     /// Where its value comes from.
     pub source: SecretSource,
@@ -17,7 +18,7 @@ pub struct Declaration {
 }
 
 /// Where a secret's value comes from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SecretSource {
     /// Muster generates it.

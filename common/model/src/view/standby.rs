@@ -1,12 +1,13 @@
 //! The standby copy of a member's volumes.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Slot;
 use crate::time::{Millis, Timestamp};
 
 /// The standby of one member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct StandbyView {
     /// The member.
     pub slot: Slot,

@@ -1,12 +1,13 @@
 //! The CPU and memory use of members, as `muster top` shows it.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{MemberId, Name, Slot};
 use crate::time::Timestamp;
 
 /// One measurement of all selected members.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct TopView {
     /// When it was taken.
     pub at: Timestamp,
@@ -15,7 +16,7 @@ pub struct TopView {
 }
 
 /// The use and the limits of one member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct MemberUsageView {
     /// Its slot.
     pub slot: Slot,
@@ -31,10 +32,13 @@ pub struct MemberUsageView {
     pub usage: Option<Usage>,
     /// Why `usage` is absent.
     pub unavailable: Option<UsageUnavailable>,
+    /// For a PostgreSQL replica: the WAL that it had not replayed at its last report.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag_bytes: Option<u64>,
 }
 
 /// What a container uses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Usage {
     /// Thousandths of a core, averaged over half a second.
     pub cpu_millis: u32,
@@ -43,7 +47,7 @@ pub struct Usage {
 }
 
 /// Why a member was not measured.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UsageUnavailable {
     /// Its container is not running.

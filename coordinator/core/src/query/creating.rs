@@ -14,7 +14,7 @@ const CREATING_MAX: Millis = Millis::seconds(600);
 /// How long an agent may give the same reason for not creating a container.
 const MISSING_MAX: Millis = Millis::seconds(120);
 /// A container that was restarted this often is in a crash loop.
-const RESTARTS_MAX: u32 = 3;
+pub(super) const RESTARTS_MAX: u32 = 3;
 
 /// Whether the service, with its owner and children, is starting for the first time and nothing has failed.
 ///

@@ -250,6 +250,11 @@ fn changes(state: &State, after: &State, spec: &PlatformSpec) -> Vec<ChangeView>
         let Some(mark) = mark_of(before, now) else { continue };
         changes.push(change(mark, format!("secret {name}"), before.and_then(text), now.and_then(text)));
     }
+    for name in old.notify.keys().chain(spec.notify.keys()).collect::<BTreeSet<_>>() {
+        let (before, now) = (old.notify.get(name), spec.notify.get(name));
+        let Some(mark) = mark_of(before, now) else { continue };
+        changes.push(change(mark, format!("receiver {name}"), before.and_then(text), now.and_then(text)));
+    }
     for name in old.host_mounts.keys().chain(spec.host_mounts.keys()).collect::<BTreeSet<_>>() {
         let (before, now) = (old.host_mounts.get(name), spec.host_mounts.get(name));
         let Some(mark) = mark_of(before, now) else { continue };

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use muster_model::ids::{HostId, Name};
 use muster_model::plan::ENTRY_FEATURE;
 use muster_model::spec::Span;
-use muster_model::view::{PlanSection, PlanView};
+use muster_model::view::{EntryView, PlanSection, PlanView};
 use muster_spec::Places;
 
 use crate::facts::entry::{EntryPoint, is_rehearsal};
@@ -107,6 +107,23 @@ pub fn loss(state: &State, name: &Name, hosts: &[HostId], has_quorum: bool) -> O
         }
         _ => on_loss(&point),
     })
+}
+
+/// The entry point of each gateway.
+pub fn views(state: &State) -> Vec<EntryView> {
+    let view = |point: EntryPoint<'_>| {
+        let managed = point.managed().is_some();
+        let used = point.members().filter(|row| !managed || point.entry.hosts.contains(&row.host));
+        let addresses = if managed { point.addresses() } else { point.all_addresses() };
+        EntryView {
+            gateway: point.name.clone(),
+            managed,
+            hosts: used.map(|row| state.host_name(&row.host)).collect(),
+            addresses: addresses.iter().map(ToString::to_string).collect(),
+            names: point.route_names().into_iter().map(str::to_owned).collect(),
+        }
+    };
+    EntryPoint::all(state).map(view).collect()
 }
 
 /// The line on a gateway's status page.

@@ -96,12 +96,12 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
         let message = "`--upgrade-members` requires that all coordinators run this version";
         return Err(vec![expanded.places.diagnostic("services", message, "run `muster upgrade` first")]);
     }
-    let mut services = expanded.spec.services.iter().filter(|_| options.before_format_4);
-    if let Some((name, field)) =
-        services.find_map(|(name, service)| Some((name, field_of_format_4(service)?)))
-    {
-        let (path, message) =
-            (format!("services.{name}.{field}"), "requires that all coordinators run this version");
+    let services = expanded.spec.services.iter();
+    let mut fields = services
+        .filter_map(|(name, service)| Some(format!("services.{name}.{}", field_of_format_4(service)?)))
+        .chain((!expanded.spec.notify.is_empty()).then(|| "notify".to_owned()));
+    if let Some(path) = fields.next().filter(|_| options.before_format_4) {
+        let message = "requires that all coordinators run this version";
         return Err(vec![expanded.places.diagnostic(&path, message, "run `muster upgrade` first")]);
     }
     corrections::complete(&mut expanded.spec, options.present, upgrade_members);

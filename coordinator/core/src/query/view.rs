@@ -39,7 +39,7 @@ pub struct Local {
     pub liveness: BTreeMap<HostId, Liveness>,
 }
 
-/// The whole platform; absent before `init`.
+/// The whole platform, without its [problems](super::problems); absent before `init`.
 #[must_use]
 pub fn platform(state: &State, local: &Local) -> Option<PlatformView> {
     let platform = state.platform.as_ref()?;
@@ -54,6 +54,9 @@ pub fn platform(state: &State, local: &Local) -> Option<PlatformView> {
         backup: super::backups::platform(state, local.now).map(Box::new),
         drills: super::drill_schedules::views(state, local.now),
         notices: notices(state, local),
+        problems: Vec::new(),
+        entry_points: super::entry::views(state),
+        stale: None,
     })
 }
 
@@ -196,7 +199,7 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
     let row = state.services.get(name)?;
     let facts = service_facts(state, name, local.now);
     let pending = facts.as_ref().and_then(|facts| pending(state, row, facts));
-    let health = facts.zip(kind_of(row)).map(|(facts, kind)| kind.health(&facts));
+    let health = facts.as_ref().zip(kind_of(row)).map(|(facts, kind)| kind.health(facts));
     let unknown =
         || Health { word: HealthWord::Unknown, reasons: vec![reason::kind_not_supported(&row.spec.kind)] };
     let mut health = health.unwrap_or_else(unknown);
@@ -225,6 +228,13 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
     let of_service = state.members.of(name);
     let mut members: Vec<MemberView> =
         of_service.map(|(id, row)| member(state, local, name, id, row)).collect();
+    for member in members.iter_mut().filter(|member| member.role.is_some()) {
+        member.primary = facts
+            .as_ref()
+            .zip(kind_of(row))
+            .is_some_and(|(facts, kind)| kind.leads(facts, member.slot.index));
+        member.caught_up.take_if(|_| member.primary);
+    }
     members.sort_by(|a, b| (&a.slot, a.member).cmp(&(&b.slot, b.member)));
     let view = ServiceView {
         name: name.clone(),
@@ -297,6 +307,8 @@ fn member(state: &State, local: &Local, service: &Name, id: MemberId, row: &Memb
         addresses: row.addresses.iter().map(|a| (a.network.clone(), a.address.to_string())).collect(),
         state: word.to_owned(),
         role: seen.and_then(|seen| seen.role.clone()),
+        primary: false,
+        caught_up: seen.filter(|seen| seen.running && seen.role.is_some()).map(|seen| seen.caught_up),
         ready: seen.is_some_and(|seen| seen.ready) && row.is_planned(),
         revision: row.rendering.as_ref().map_or(Revision(0), |r| r.revision),
         running_since: seen.filter(|seen| seen.running).and_then(|seen| seen.started_at),
@@ -420,6 +432,7 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
     notices.extend(super::jobs::notices(state, local.now));
     notices.extend(super::backups::notices(state, local.now));
     notices.extend(super::drill_schedules::notices(state, local.now));
+    notices.extend(super::notifications::notices(state));
     notices.extend(super::advisories::notices(state));
     notices.extend(super::encryption::notices(state));
     notices.extend(crate::plan::telemetry::bridge::notices(state));

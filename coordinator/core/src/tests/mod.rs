@@ -56,6 +56,7 @@ mod major_upgrades;
 mod mended;
 mod monitoring;
 mod next_steps;
+mod notifications;
 mod operation_entries;
 mod operations;
 mod outages;

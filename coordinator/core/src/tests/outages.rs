@@ -7,7 +7,7 @@ use super::*;
 use crate::query::view::{self, Local};
 use crate::state::format::{FORMAT_4, decode_state, encode_state};
 
-fn fixture(file: &str) -> std::path::PathBuf {
+pub(super) fn fixture(file: &str) -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(file)
 }
 
@@ -18,7 +18,7 @@ fn outage(state: &State, service: &str, seconds: u64) -> Option<String> {
     reasons.iter().find(|reason| reason.code() == "primary-outage").map(ToString::to_string)
 }
 
-fn report(world: &mut World, id: MemberId, change: impl Fn(&mut Observed)) {
+pub(super) fn report(world: &mut World, id: MemberId, change: impl Fn(&mut Observed)) {
     let mut seen = world.state.members[&id].observed.clone().unwrap();
     change(&mut seen);
     world.must(CommandKind::Observe(Observation {
@@ -36,7 +36,7 @@ fn lose_host_of(world: &mut World, id: MemberId) {
     world.down((1..=3).find(|number| host_id(*number) == host).unwrap());
 }
 
-fn upgraded() -> (World, MemberId) {
+pub(super) fn upgraded() -> (World, MemberId) {
     let mut world = World::with_postgres();
     world.must(CommandKind::RaiseFormat { to: FORMAT_4 });
     world.run_for(Millis::seconds(30));

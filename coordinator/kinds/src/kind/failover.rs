@@ -1,5 +1,6 @@
 //! Kinds with a primary role that Muster can move.
 
+use muster_model::observed::MemberStatus;
 use muster_model::plan::Task;
 use muster_model::spec::ServiceSpec;
 
@@ -13,6 +14,11 @@ pub trait Failover: Sync {
     /// # Errors
     /// It has no primary role that can move.
     fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Reason>;
+
+    /// The bytes of log that a replica has yet to apply, if its probes show that. No decision reads it.
+    fn lag_bytes(&self, _status: &MemberStatus) -> Option<u64> {
+        None
+    }
 
     /// The slot of the current primary, if known.
     fn leader(&self, service: &ServiceFacts<'_>) -> Option<u32>;

@@ -373,6 +373,10 @@ impl Configurable for Postgres {
 }
 
 impl Failover for Postgres {
+    fn lag_bytes(&self, status: &MemberStatus) -> Option<u64> {
+        observe::lag_bytes(status)
+    }
+
     fn role_moves(&self, spec: &ServiceSpec) -> Result<(), Reason> {
         parts::among_several(Settings::of(spec).mode != Mode::Single)
     }

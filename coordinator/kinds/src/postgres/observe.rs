@@ -208,10 +208,20 @@ fn has_no_connection_left(answer: &muster_model::observed::Answer) -> bool {
 }
 
 /// Whether a replica is close to the primary; absent if that is unknown.
+fn is_close(status: &MemberStatus, body: &Value) -> Option<bool> {
+    lag(status, body).map(|(to_receive, to_replay)| to_receive <= LAG_MAX && to_replay <= REPLAY_LAG_MAX)
+}
+
+/// The bytes of WAL that a replica has not replayed.
+pub fn lag_bytes(status: &MemberStatus) -> Option<u64> {
+    lag(status, &parts::answer_json(status, "patroni")?).map(|(to_receive, to_replay)| to_receive + to_replay)
+}
+
+/// The bytes of WAL that a replica has not received, and those that it has received but not replayed.
 ///
 /// The lag in Patroni's `/cluster` compares two positions that were taken up to a loop apart, so under load it reports
 /// seconds of WAL for a replica that has everything. Only the primary's position is taken from it.
-fn is_close(status: &MemberStatus, body: &Value) -> Option<bool> {
+fn lag(status: &MemberStatus, body: &Value) -> Option<(u64, u64)> {
     let me = parts::member_name(&status.slot.service, status.slot.index, status.member);
     let cluster = parts::answer_json(status, "cluster")?;
     let listed = cluster["members"].as_array()?.iter().find(|member| member["name"] == me.as_str())?;
@@ -219,9 +229,9 @@ fn is_close(status: &MemberStatus, body: &Value) -> Option<bool> {
     let own = |position: &str| body["xlog"][position].as_u64();
     let positions =
         listed["lsn"].as_str().and_then(lsn).zip(own("received_location").zip(own("replayed_location")));
-    let Some((then, (received, replayed))) = positions else { return Some(lag <= LAG_MAX) };
+    let Some((then, (received, replayed))) = positions else { return Some((lag, 0)) };
     let (primary, received) = (then.saturating_add(lag), received.max(replayed));
-    Some(primary.saturating_sub(received) <= LAG_MAX && received - replayed <= REPLAY_LAG_MAX)
+    Some((primary.saturating_sub(received), received - replayed))
 }
 
 /// A WAL position such as `1/A0000028`.

@@ -1,6 +1,7 @@
 //! The platform's CA: which ones are trusted, and rotating it.
 
 use muster_core::plan::certificates::of_another_ca;
+use muster_core::query::certificates;
 use muster_core::state::command::CommandKind;
 use muster_core::state::{CaFollower, State};
 use muster_model::time::Timestamp;
@@ -27,6 +28,7 @@ impl Controls {
             begun: rotation.map(|ca| ca.since),
             rotated: state.ca.as_ref().map(|ca| ca.since),
             waits: rotation.map(|_| waits(&state)).unwrap_or_default(),
+            certificates: certificates::all(&state, &crate::status::outside(&self.parts, &state)),
         }))
     }
 

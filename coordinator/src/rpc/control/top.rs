@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
+use muster_core::kinds::kind;
+use muster_core::state::Member;
 use muster_model::ids::{HostId, MemberId};
 use muster_model::plan::COMMANDS_FEATURE;
 use muster_model::view::{MemberUsageView, TopView, Usage, UsageUnavailable};
@@ -30,6 +32,12 @@ impl Controls {
         let hosts: BTreeSet<&HostId> = rows.iter().map(|(_, row)| &row.host).collect();
         let answers = join_all(hosts.iter().map(|host| self.usage_on(host))).await;
         let answers: BTreeMap<_, _> = hosts.into_iter().zip(answers).collect();
+        let sessions = self.parts.sessions.views();
+        let lag = |id: &MemberId, row: &Member| {
+            let status =
+                sessions.get(&row.host)?.report.as_ref()?.members.iter().find(|it| it.member == *id)?;
+            kind(state.services.get(&row.slot.service)?.spec.kind.as_str())?.failover()?.lag_bytes(status)
+        };
         let members = rows.iter().filter_map(|&(id, row)| {
             let limits = &row.rendering.as_ref()?.rendered.limits;
             let missing = match row.observed.as_ref().is_some_and(|seen| seen.running) {
@@ -46,6 +54,7 @@ impl Controls {
                 memory_limit_bytes: Some(limits.memory_bytes).filter(|limit| *limit > 0),
                 usage: usage.ok(),
                 unavailable: usage.err(),
+                lag_bytes: lag(id, row),
             })
         });
         let mut members: Vec<_> = members.collect();

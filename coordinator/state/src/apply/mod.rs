@@ -18,6 +18,7 @@ mod host;
 mod images;
 mod job;
 mod kept;
+mod notifications;
 mod observe;
 mod operation;
 mod platform;
@@ -172,6 +173,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::DiscardKept { set } => kept::discard(state, *set, meta)?,
         Kind::DiscardDirectory { host, purge } => kept::discard_directory(state, host, *purge, meta)?,
         Kind::DrillSchedule(change) => drill_schedule::change(state, change, meta)?,
+        Kind::Notify(change) => notifications::change(state, change),
         Kind::RunJob { service } => job::request(state, service, meta)?,
         Kind::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
         Kind::GiveBlock { host, block } => host::give_block(state, host, block)?,

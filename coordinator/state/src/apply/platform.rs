@@ -28,6 +28,7 @@ pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(
         host_mounts: BTreeMap::new(),
         backup: None,
         drills: BTreeMap::new(),
+        notify: BTreeMap::new(),
         catalog: Vec::new(),
         companions: BTreeMap::new(),
         sized_for: None,
@@ -100,6 +101,7 @@ pub fn apply_spec(
         }
     }
     event(state, meta, "platform", &reason::spec_applied(spec.services.len()));
+    super::notifications::prune(state);
     Ok(())
 }
 

@@ -86,6 +86,7 @@ pub fn of(what: &Kind) -> String {
         Kind::DiscardDirectory { host, purge } => {
             format!("delete the kept directory of member {} on host {host}", purge.member)
         }
+        Kind::Notify(_) => "update notifications".to_owned(),
         Kind::DrillSchedule(change) => format!("step of scheduled drill {}", change.name),
         Kind::RunJob { service } => format!("run job {service}"),
         Kind::FreeBlocks { network, host } => {

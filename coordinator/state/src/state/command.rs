@@ -413,6 +413,8 @@ pub enum CommandKind {
     },
     /// Plans, starts, skips or records a scheduled drill. Only in state format 3.
     DrillSchedule(Box<super::drill_schedule::ScheduleChange>),
+    /// Records problems, messages and their delivery. Only in state format 4.
+    Notify(Box<super::notifications::NotifyChange>),
     /// Requests a run of a job.
     RunJob {
         /// The job.

@@ -14,7 +14,7 @@ pub const HISTORY: &[(u32, &str)] = &[
     (
         FORMAT_4,
         "outages, file revisions, served revisions, lineage origins, backup warnings, setup ledgers, corrections, \
-         impaired hosts, volume copies, entry points, deploys, deployers, revision history",
+         impaired hosts, volume copies, entry points, deploys, deployers, revision history, notifications",
     ),
 ];
 

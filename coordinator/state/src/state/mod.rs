@@ -18,6 +18,7 @@ mod kept;
 pub mod key_holders;
 mod member;
 mod members;
+pub mod notifications;
 mod operation;
 mod pins;
 pub mod platform_backup;
@@ -131,6 +132,9 @@ pub struct State {
     /// The progress of the spec's scheduled drills, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drill_schedules: BTreeMap<Name, drill_schedule::DrillSchedule>,
+    /// Announced problems and undelivered messages.
+    #[serde(default, skip_serializing_if = "notifications::Notifications::is_empty")]
+    pub notifications: Arc<notifications::Notifications>,
     /// The backups of each service, also of removed ones.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub backups: BTreeMap<Name, ServiceBackups>,

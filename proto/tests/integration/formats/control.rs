@@ -15,7 +15,7 @@ fn caller() -> Option<Caller> {
 
 fn platform() -> Vec<Example> {
     vec![
-        Example::of(StatusRequest { service: "pg-main".into() }),
+        Example::of(StatusRequest { service: "pg-main".into(), allow_stale: false }),
         Example::of(View { json: "{\"name\":\"demo\"}".into() }),
         Example::of(SpecRequest {
             caller: caller(),
@@ -24,7 +24,7 @@ fn platform() -> Vec<Example> {
             ..Default::default()
         }),
         Example::of(PlanReply { diagnostics: "[]".into(), plan: "{}".into(), index: 1_234 }),
-        Example::of(EventsRequest { from: 1_000, tail: 50, follow: true }),
+        Example::of(EventsRequest { from: 1_000, tail: 50, follow: true, allow_stale: false }),
         Example::of(ExplainRequest { about: "pg-main".into() }),
         Example::of(WhatIfRequest {
             host: "host-1".into(),

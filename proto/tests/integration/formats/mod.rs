@@ -9,6 +9,7 @@ mod deploys;
 mod example;
 mod identity;
 mod layers;
+mod monitoring;
 mod raft;
 mod schema;
 
@@ -39,7 +40,7 @@ struct Landed {
 
 /// Examples for each format of each package, the first format first. A later one has only messages with what is new;
 /// in those of earlier formats a new field has its default.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 8] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 9] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("builds", vec![builds::first()]),
@@ -47,6 +48,7 @@ fn packages() -> [(&'static str, Vec<Vec<Example>>); 8] {
         ("deploys", vec![deploys::first()]),
         ("identity", vec![identity::first(), identity::second()]),
         ("layers", vec![layers::first()]),
+        ("monitoring", vec![monitoring::first()]),
         ("raft", vec![raft::first(), raft::second()]),
         ("commands", vec![commands::first()]),
     ]

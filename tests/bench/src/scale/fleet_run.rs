@@ -44,9 +44,8 @@ async fn follow(agent: Agent, at: std::net::SocketAddr) -> Result<()> {
     }
 }
 
-/// # Errors
-/// A coordinator, a session or a service does not come right.
-pub async fn run(hosts: usize, members: usize) -> Result<Fleet> {
+/// A healthy platform, its agents, and the time from `apply` until it was healthy.
+pub async fn fill(hosts: usize, members: usize) -> Result<(Cluster, JoinSet<Result<()>>, Duration)> {
     let cluster = Cluster::three().await;
     let leader = cluster.leader().await;
     let at = cluster.nodes[leader].address;
@@ -78,7 +77,14 @@ pub async fn run(hosts: usize, members: usize) -> Result<Fleet> {
         }
         sleep(Duration::from_millis(100)).await;
     }
-    let filled = began.elapsed();
+    Ok((cluster, agents, began.elapsed()))
+}
+
+/// # Errors
+/// A coordinator, a session or a service fails.
+pub async fn run(hosts: usize, members: usize) -> Result<Fleet> {
+    let (cluster, _agents, filled) = fill(hosts, members).await?;
+    let leader = cluster.leader().await;
     sleep(REST / 2).await;
     let before = ticks(&cluster, leader)?;
     sleep(REST).await;

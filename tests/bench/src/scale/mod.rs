@@ -30,6 +30,22 @@ pub async fn scale(hosts: usize, members: usize) -> Result<usize> {
     Ok(usize::from(fleet.memory_mb.iter().any(|mb| *mb > MEMORY_MAX)))
 }
 
+/// The web console of such a platform, in Chromium; how many targets were missed.
+///
+/// # Errors
+/// A platform cannot be filled.
+pub async fn console(hosts: usize, members: usize) -> Result<usize> {
+    let (cluster, _agents, _) = fleet_run::fill(hosts, members).await?;
+    let status = tokio::process::Command::new("/usr/bin/python3")
+        .args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/../console/bench.py")])
+        .args([muster_cluster_tests::programs::cli(), &cluster.context])
+        .arg((hosts * members).to_string())
+        .args(cluster.nodes.iter().filter_map(|node| Some(node.pid()?.to_string())))
+        .status()
+        .await?;
+    Ok(status.code().unwrap_or(1).try_into()?)
+}
+
 /// The decisions alone, at this size and at larger ones; how many bars were missed.
 ///
 /// # Errors

@@ -93,7 +93,7 @@ async fn short_lives_are_renewed_and_an_expired_agent_can_only_renew() {
 
 /// A connection of an operator that stays open. Resolves to the time at which it ended, also if nobody waited by then.
 pub async fn follow(operator: &Operator) -> impl Future<Output = Instant> + use<> {
-    let request = EventsRequest { from: 0, tail: 1, follow: true };
+    let request = EventsRequest { from: 0, tail: 1, follow: true, allow_stale: false };
     let mut stream = within(ANSWER, operator.control().events(request)).await.expect("events").into_inner();
     let mut open = JoinSet::new();
     open.spawn(async move {

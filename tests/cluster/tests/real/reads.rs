@@ -9,7 +9,7 @@ use muster_model::view::{Liveness, Scheduling};
 use muster_proto::control::{Caller, RemoveCoordinatorRequest};
 use muster_runtime::keys::NodeKey;
 
-async fn hosts(cluster: &Cluster) -> Vec<(Agent, Session)> {
+pub async fn hosts(cluster: &Cluster) -> Vec<(Agent, Session)> {
     let mut hosts = Vec::new();
     for name in ["h1", "h2", "h3"] {
         let token = cluster.token("host").await;

@@ -1,11 +1,12 @@
 //! The platform's Prometheus series, computed from the replicated state so that they survive a change of leader.
 
 mod backups;
-mod certificates;
 mod drills;
 mod platform;
 mod services;
 mod site;
+
+pub(super) use services::is_rolling;
 
 use muster_model::time::{Millis, Timestamp};
 
@@ -51,7 +52,17 @@ pub fn platform(state: &State, outside: &Outside) -> Vec<Sample> {
     drills::add(&mut samples, state, outside.now);
     site::add(&mut samples, state, outside.now);
     platform::add(&mut samples, state);
-    certificates::add(&mut samples, state, outside);
+    for certificate in super::certificates::all(state, outside) {
+        let mut of = samples.with(&[("type", &certificate.what), ("name", &certificate.name)]);
+        of.time(
+            "muster_certificate_expiry_timestamp_seconds",
+            "When the certificate expires.",
+            certificate.expires,
+        );
+        if let Some(renews) = certificate.renews {
+            of.time("muster_certificate_renewal_timestamp_seconds", "When its renewal is due.", renews);
+        }
+    }
     samples.0
 }
 

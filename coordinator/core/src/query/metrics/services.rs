@@ -122,7 +122,7 @@ fn add_members(samples: &mut Samples, kind: &dyn Kind, facts: &ServiceFacts<'_>)
 }
 
 /// Whether members are being stopped on purpose. Drills and repairs do not count, and neither does a paused operation.
-fn is_rolling(state: &State, name: &Name) -> bool {
+pub fn is_rolling(state: &State, name: &Name) -> bool {
     state.holder(name).is_some_and(|(_, operation)| {
         let is_planned = match &operation.kind {
             OperationKind::Drill(_) => false,

@@ -1,6 +1,7 @@
 //! Faults and recovery of the coordinators.
 
 pub mod clock_steps;
+pub mod console;
 pub mod disks;
 pub mod leader_loss;
 pub mod leader_loss_per_step;

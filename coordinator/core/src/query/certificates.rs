@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 use muster_model::spec::RouteCertificate;
 use muster_model::time::Timestamp;
+use muster_model::view::CertificateView;
 
-use super::{Outside, Samples};
+use super::metrics::Outside;
 use crate::kind::tls;
 use crate::plan::certificates::gateway;
 use crate::state::State;
 
-pub fn add(samples: &mut Samples, state: &State, outside: &Outside) {
-    let mut add = |what: &str, name: &str, expires: Timestamp, renew: Option<Timestamp>| {
-        let mut of = samples.with(&[("type", what), ("name", name)]);
-        of.time("muster_certificate_expiry_timestamp_seconds", "When the certificate expires.", expires);
-        if let Some(renew) = renew {
-            of.time("muster_certificate_renewal_timestamp_seconds", "When its renewal is due.", renew);
-        }
+/// The certificates in use.
+#[must_use]
+pub fn all(state: &State, outside: &Outside) -> Vec<CertificateView> {
+    let mut all = Vec::new();
+    let mut add = |what: &str, name: &str, expires: Timestamp, renews: Option<Timestamp>| {
+        all.push(CertificateView { what: what.to_owned(), name: name.to_owned(), expires, renews });
     };
     if let Some((platform, expires)) = state.platform.as_ref().zip(outside.ca_expires) {
         add("ca", platform.name.as_str(), expires, None);
@@ -46,6 +46,7 @@ pub fn add(samples: &mut Samples, state: &State, outside: &Outside) {
         let is_supplied = matches!(host.source, RouteCertificate::Own { .. }) && host.is_obtained(state);
         add("route", host.name, note.expires, (!is_supplied).then_some(note.renew));
     }
+    all
 }
 
 /// The latest expiry among the valid certificates of each role and id.

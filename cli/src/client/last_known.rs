@@ -1,0 +1,100 @@
+//! Reads the status from whichever coordinator responds first, and falls back to the last known one without a quorum.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use futures::{StreamExt, stream};
+use muster_model::time::Millis;
+use muster_model::view::PlatformView;
+use muster_proto::control::StatusRequest;
+use muster_runtime::dial::{self, Endpoints};
+use muster_runtime::rpc;
+use tokio::time::{Instant, sleep};
+
+use super::{Client, control, decode};
+use crate::exit::{self, Exit};
+
+/// How long the usual coordinator has before all are queried.
+const HEAD_START: Duration = Duration::from_millis(300);
+const PAUSE: Duration = Duration::from_millis(50);
+/// The time for slower coordinators, which may have a quorum, to respond.
+const GATHER: Duration = Duration::from_millis(1_500);
+/// A shorter loss of the quorum may be an election.
+const ELECTION: Millis = Millis(1_700);
+/// The same while a majority responds, and so can be expected to elect a leader.
+const SLOW_ELECTION: Millis = Millis::seconds(10);
+
+impl Client {
+    /// The status, or without a quorum the newest one that a coordinator has, with `stale` set.
+    ///
+    /// # Errors
+    /// No coordinator responded.
+    pub async fn status_or_last_known(&self, patience: Duration) -> Result<PlatformView> {
+        let mut stale = BTreeMap::new();
+        let (endpoint, view) = tokio::select! {
+            biased;
+            result = Box::pin(self.status(patience)) => match result {
+                Err(error) if exit::of(&error) == Exit::Unreachable => newest(&stale).ok_or(error)?,
+                result => return result,
+            },
+            Some(found) = Box::pin(self.query_all(&mut stale)) => found,
+        };
+        self.endpoints.try_first(&endpoint);
+        self.hang_up();
+        if view.stale.is_none() && self.lacks_coordinators(&view) && self.connected().await.is_ok() {
+            self.learn(&view).await;
+        }
+        Ok(view)
+    }
+
+    async fn query_all(&self, stale: &mut BTreeMap<String, PlatformView>) -> Option<(String, PlatformView)> {
+        let start = Instant::now();
+        sleep(HEAD_START).await;
+        let (endpoints, tls) = (self.endpoints.list(), self.tls.client_config().ok()?);
+        let mut responses = stream::select_all(endpoints.iter().map(|endpoint| {
+            let client = control(dial::channel(Endpoints::new([endpoint]), Arc::clone(&tls)));
+            Box::pin(stream::repeat(client).then(move |mut client| async move {
+                sleep(PAUSE).await;
+                let request = StatusRequest { allow_stale: true, ..StatusRequest::default() };
+                let response = rpc::within(rpc::CALL, client.status(request)).await;
+                if response.is_err() {
+                    sleep(super::PAUSE).await;
+                }
+                Some((endpoint.clone(), decode::<PlatformView>(response.ok()?.get_ref()).ok()?))
+            }))
+        }));
+        while start.elapsed() < GATHER || !is_quorum_lost(stale, endpoints.len()) {
+            match responses.next().await? {
+                Some((endpoint, view)) if view.stale.is_none() => return Some((endpoint, view)),
+                response => stale.extend(response),
+            }
+        }
+        newest(stale)
+    }
+}
+
+fn is_quorum_lost(stale: &BTreeMap<String, PlatformView>, queried: usize) -> bool {
+    let Some((_, view)) = newest(stale) else { return false };
+    let voters = || view.coordinators.iter().filter(|one| one.voter);
+    // A new context knows only one coordinator, and the others may well be running.
+    let unknown = voters().count().saturating_sub(queried);
+    let has_majority =
+        (voters().filter(|one| one.reachable == Some(true)).count() + unknown) * 2 > voters().count();
+    let mut marks = stale.values().filter_map(|view| view.stale.as_ref());
+    marks.all(|mark| mark.waited_ms >= if has_majority { SLOW_ELECTION } else { ELECTION })
+}
+
+/// The newest view, with the coordinators that responded and the hosts that any of them reaches.
+fn newest(stale: &BTreeMap<String, PlatformView>) -> Option<(String, PlatformView)> {
+    let (endpoint, view) = stale.iter().max_by_key(|(_, view)| view.index)?;
+    let (mut view, marks) = (view.clone(), || stale.values().filter_map(|view| view.stale.as_ref()));
+    for one in &mut view.coordinators {
+        one.reachable = Some(marks().any(|mark| mark.coordinator == one.endpoint));
+    }
+    let hosts = view.hosts.iter().map(|host| host.name.clone());
+    view.stale.as_mut()?.reachable_hosts =
+        hosts.filter(|host| marks().any(|mark| mark.reachable_hosts.contains(host))).collect();
+    Some((endpoint.clone(), view))
+}

@@ -1,0 +1,134 @@
+//! The platform's problems, and the notifications about them.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::Name;
+use crate::time::Timestamp;
+
+/// Something that is broken.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+pub struct ProblemView {
+    /// The same for as long as it lasts.
+    pub id: String,
+    /// Its type.
+    pub code: ProblemType,
+    /// The host, service, operation or other object.
+    pub about: String,
+    /// Clients are affected, or an operator must act now.
+    pub urgent: bool,
+    /// When it started, if that is known.
+    pub since: Option<Timestamp>,
+    /// One line.
+    pub summary: String,
+    /// Its reasons. They contain no log lines.
+    pub details: Vec<String>,
+    /// Who acts next.
+    pub handling: Handling,
+    /// The next command to run.
+    pub command: String,
+    /// The `id` of the problem that caused it. That one may have ended.
+    pub cause: Option<String>,
+}
+
+/// The types of problem.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ProblemType {
+    /// Its agent is silent.
+    HostDown,
+    /// Its disk, network or Docker is failing.
+    HostImpaired,
+    /// A host's disk is full, or nearly so.
+    DiskFull,
+    /// The leader does not reach a coordinator.
+    CoordinatorDown,
+    /// A coordinator does not reach a majority.
+    QuorumLost,
+    /// A service is unavailable.
+    ServiceDown,
+    /// A service has lost redundancy.
+    ServiceDegraded,
+    /// A primary has just changed without a request.
+    Failover,
+    /// A member exits repeatedly.
+    CrashLoop,
+    /// The last run of a job failed.
+    JobFailed,
+    /// An operation waits for an operator.
+    OperationPaused,
+    /// A backup or its verification is late or has failed.
+    Backup,
+    /// A standby volume is older than its limit.
+    StandbyStale,
+    /// A scheduled drill is overdue, has failed, or has missed a threshold.
+    Drill,
+    /// A certificate expires soon, or was not renewed.
+    Certificate,
+    /// The provider of an entry point is failing.
+    EntryPoint,
+    /// A type that only a newer version knows.
+    #[serde(other)]
+    Other,
+}
+
+/// Who acts on a problem.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Handling {
+    /// It is the expected effect of an update or of maintenance.
+    Planned,
+    /// Muster is repairing it.
+    Repairing,
+    /// It waits for an operator.
+    #[serde(other)]
+    NeedsOperator,
+}
+
+impl ProblemView {
+    /// A problem that waits for an operator and is not urgent. `group` distinguishes the problems of one object.
+    #[must_use]
+    pub fn new(code: ProblemType, group: &str, about: &str, summary: String, command: String) -> Self {
+        Self {
+            id: format!("{group}/{about}"),
+            code,
+            about: about.to_owned(),
+            urgent: false,
+            since: None,
+            summary,
+            details: Vec::new(),
+            handling: Handling::NeedsOperator,
+            command,
+            cause: None,
+        }
+    }
+
+    /// The problems that this one caused.
+    pub fn effects<'a>(&'a self, all: &'a [Self]) -> impl Iterator<Item = &'a Self> {
+        all.iter().filter(|other| other.cause.as_ref() == Some(&self.id))
+    }
+}
+
+/// One message, and the body of a webhook request. A test message has no problems.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+pub struct Notification {
+    /// The same when a delivery is repeated.
+    pub id: String,
+    /// The platform.
+    pub platform: Name,
+    /// When it was created.
+    pub at: Timestamp,
+    /// The problems that started.
+    pub started: Vec<ProblemView>,
+    /// The problems that ended.
+    pub resolved: Vec<ProblemView>,
+}
+
+/// The result of a test message.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+pub struct DeliveryView {
+    /// The receiver.
+    pub receiver: Name,
+    /// Why it was not delivered.
+    pub error: Option<String>,
+}

@@ -1,0 +1,48 @@
+//! What is broken, since when and why. The console shows this list, and notifications report its changes.
+
+mod hosts;
+mod recovery;
+mod services;
+
+use muster_model::reason::Signal;
+use muster_model::view::{
+    OperationState, OperationView, PlatformView, ProblemType, ProblemView, operation_name,
+};
+
+use super::metrics::Outside;
+use crate::state::State;
+
+/// The problems in `view`, which was built from `state`.
+#[must_use]
+pub fn all(state: &State, view: &PlatformView, outside: &Outside) -> Vec<ProblemView> {
+    let mut problems = hosts::all(state, view);
+    problems.extend(services::all(state, view));
+    let operations =
+        view.operations.iter().filter(|operation| operation.state == OperationState::NeedsOperator);
+    problems.extend(operations.map(|operation| paused(state, operation)));
+    problems.extend(recovery::all(state, view, outside));
+    problems
+}
+
+fn paused(state: &State, operation: &OperationView) -> ProblemView {
+    let OperationView { id, service, .. } = operation;
+    let summary = format!("operation {id} ({} of {service}) is paused", operation_name(&operation.kind));
+    ProblemView {
+        // A question is new even if the operation was already paused.
+        id: format!(
+            "{}/{id}",
+            if operation.has(Signal::NeedsConfirmation) { "question" } else { "operation" }
+        ),
+        urgent: !operation.has(Signal::HostUnavailable),
+        since: operation.log.last().map(|(at, _)| *at),
+        details: [operation.step.clone()].into_iter().chain(operation.remedy.clone()).collect(),
+        cause: hosts::lost_by(state, state.root(service)).map(hosts::id),
+        ..ProblemView::new(
+            ProblemType::OperationPaused,
+            "operation",
+            &id.to_string(),
+            summary,
+            format!("muster op watch {id}"),
+        )
+    }
+}
