@@ -29,6 +29,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("busy-hosts", "its services stay"),
     ("monitoring", "its services stay, and Prometheus remembers the alerts"),
     ("backup-recover", "it has one host, and its repository is gone"),
+    ("console", "its services stay, and their repository is gone"),
     ("backup-postgres", "its services stay, and their repository is gone"),
     ("backup-interrupted", "its services stay, and their repository is gone"),
     ("backup-redis", "its services stay, and their repository is gone"),
