@@ -46,7 +46,8 @@ readers! {
         AdoptServiceRequest Adopted ReleaseBrakeRequest BeginImageRequest SendImageRequest ImagePushRequest ImageUpload
         TunnelInput TunnelBegin TunnelOutput ImagesRequest NetRequest ImageBuild PlanImagesRequest ApplyPinnedRequest UpdateImageRequest UpgradeServiceRequest
         SetSecretRequest SecretRequest SecretValue RegistryLoginRequest RegistryLogoutRequest RegistriesRequest
-        DeployRequest DeployedImage HistoryRequest RollbackRequest LiveSpecRequest ImageLayersRequest ImageLayersReply RunTarget;
+        DeployRequest DeployedImage HistoryRequest RollbackRequest LiveSpecRequest ImageLayersRequest ImageLayersReply RunTarget
+        TestNotifyRequest;
     identity: HelloRequest Checks HelloReply Findings JoinRequest JoinReply Endpoint RenewRequest RenewReply;
     raft: HelloRequest HelloReply Message SnapshotChunk ProposeRequest ProposeReply Applied NotLeader ReadIndexRequest
         ReadIndexReply;
