@@ -106,6 +106,16 @@ fn a_slow_restart_is_silent_until_it_pauses() {
 }
 
 #[test]
+fn a_restart_does_not_hide_a_long_outage() {
+    let (mut world, primary, _) = watched();
+    let kind = OperationKind::Restart { slot: None };
+    world.must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None });
+    report(&mut world, primary, |seen| (seen.ready, seen.running, seen.role) = (false, false, None));
+    assert_eq!(messages(&mut world, 80), [""; 0]);
+    assert_eq!(messages(&mut world, 50), ["+ServiceDown"]);
+}
+
+#[test]
 fn a_crash_loop_is_one_message_without_its_log() {
     let (mut world, primary, _) = watched();
     let failure = Failure {
@@ -118,6 +128,8 @@ fn a_crash_loop_is_one_message_without_its_log() {
     });
     assert_eq!(messages(&mut world, 300), ["+CrashLoop"]);
     assert!(!json!(world.state.notifications).to_string().contains("private"));
+    let view = view::platform(&world.state, &Local { now: world.now, ..Local::default() }).unwrap();
+    assert!(problems::all(&world.state, &view, &outside(&world)).iter().all(|it| it.since.is_some()));
 }
 
 #[test]

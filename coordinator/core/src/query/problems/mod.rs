@@ -21,6 +21,11 @@ pub fn all(state: &State, view: &PlatformView, outside: &Outside) -> Vec<Problem
         view.operations.iter().filter(|operation| operation.state == OperationState::NeedsOperator);
     problems.extend(operations.map(|operation| paused(state, operation)));
     problems.extend(recovery::all(state, view, outside));
+    // For a crash loop or a full disk, only its notification records a start.
+    for problem in &mut problems {
+        let announced = state.notifications.open.get(&problem.id).and_then(|open| open.problem.since);
+        problem.since = problem.since.or(announced);
+    }
     problems
 }
 

@@ -17,6 +17,8 @@ const FAILOVER_SHOWN: Millis = Millis::seconds(30);
 const STABLE: Millis = Millis::seconds(60);
 /// How long a member may take to become ready before that needs an operator.
 const RECOVERY: Millis = Millis::seconds(300);
+/// How long an update or a restart may keep a service down before that is a problem.
+const PLANNED_OUTAGE: Millis = Millis::seconds(90);
 
 /// A service, followed by its children.
 struct Group<'a> {
@@ -69,6 +71,19 @@ impl Group<'_> {
         })
     }
 
+    fn vacant_since(&self) -> Option<Timestamp> {
+        self.state.services.get(&self.root.name)?.primaries.vacant_since.values().min().copied()
+    }
+
+    /// Whether an operation explains the members that are not ready. It does not explain a long outage.
+    fn is_updating(&self) -> bool {
+        let name = &self.root.name;
+        let start = self.vacant_since().or_else(|| Some(self.state.holder(name)?.1.started));
+        let is_long_outage = self.root.health.word >= HealthWord::Down
+            && start.is_some_and(|at| self.now.since(at) >= PLANNED_OUTAGE);
+        is_rolling(self.state, name) && !is_long_outage
+    }
+
     fn health(&self, other_cause: Option<String>) -> ProblemView {
         let (name, word) = (&self.root.name, self.root.health.word);
         let unready = || self.members().filter(|(member, _)| !member.ready);
@@ -76,6 +91,7 @@ impl Group<'_> {
         // Its members can be ready and still catching up.
         let returned = || {
             self.members()
+                .filter(|(member, _)| !member.ready || unready().next().is_none())
                 .map(|(_, host)| host)
                 .find(|host| host.returned && self.now.since(host.since) < RECOVERY)
         };
@@ -83,11 +99,10 @@ impl Group<'_> {
             true => self.state.members.get(&member.member).map(|row| row.observed_at),
             false => Some(host.since),
         });
-        let vacant =
-            self.state.services.get(name).and_then(|row| row.primaries.vacant_since.values().min().copied());
+        let vacant = self.vacant_since();
         // A member's last change is the best that the state records.
         let since = since.chain(vacant).min();
-        let is_planned = is_rolling(self.state, name)
+        let is_planned = self.is_updating()
             || self.root.backup.as_ref().is_some_and(|backup| backup.planned_stop)
             || unready().next().is_some() && unready().all(|(_, host)| host.is_in_maintenance());
         let is_starting = unready().any(|(member, host)| host.works() && member.restarts < RESTARTS_MAX)
@@ -106,15 +121,15 @@ impl Group<'_> {
             HealthWord::Critical => (ProblemType::ServiceDegraded, "tolerates no further failure"),
             HealthWord::Healthy | HealthWord::Degraded => (ProblemType::ServiceDegraded, "is degraded"),
         };
-        let reasons =
-            self.parts.iter().find(|part| !part.health.reasons.is_empty()).map(|part| &part.health.reasons);
+        let part =
+            self.parts.iter().find(|part| part.health.word != HealthWord::Healthy).unwrap_or(self.root);
         ProblemView {
             urgent: code == ProblemType::ServiceDown,
             since,
-            details: reasons.into_iter().flatten().map(ToString::to_string).collect(),
+            details: part.health.reasons.iter().map(ToString::to_string).collect(),
             handling,
             cause: lost.map(hosts::id).or(other_cause).or_else(|| returned().map(hosts::id)),
-            ..self.problem(code, "service", format!("{name} {what}"))
+            ..self.problem(code, "service", format!("{} {what}", part.name))
         }
     }
 
@@ -147,11 +162,7 @@ impl Group<'_> {
         let MemberView { slot, host, restarts, .. } = member;
         Some(ProblemView {
             details: vec![format!("{slot} on {host} {exit}, and has been restarted {restarts} times")],
-            handling: if is_rolling(self.state, &self.root.name) {
-                Handling::Planned
-            } else {
-                Handling::NeedsOperator
-            },
+            handling: if self.is_updating() { Handling::Planned } else { Handling::NeedsOperator },
             command: format!("muster logs {slot}"),
             ..self.problem(
                 ProblemType::CrashLoop,
