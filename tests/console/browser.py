@@ -7,6 +7,7 @@ import subprocess
 import tempfile
 import time
 from contextlib import contextmanager
+from pathlib import Path
 
 from selenium import webdriver
 from selenium.webdriver.chrome.service import Service
@@ -56,6 +57,25 @@ def console(muster, context):
             yield json.loads(process.stdout.readline())["url"]
         finally:
             process.terminate()
+
+
+@contextmanager
+def console_on_a_desktop(muster, context):
+    """Runs it in a terminal, and yields the file that it passes to xdg-open."""
+    with tempfile.TemporaryDirectory() as home:
+        opener, opened = Path(home, "xdg-open"), Path(home, "opened")
+        opener.write_text('#!/bin/sh\nln -s "$1" "$HOME/opened"\n')
+        opener.chmod(0o700)
+        environment = {"HOME": home, "PATH": f"{home}:/bin", "DISPLAY": "none", "MUSTER_CONTEXT": str(context)}
+        master, tty = os.openpty()
+        with subprocess.Popen([muster, "ui"], stdin=tty, stdout=tty, stderr=tty, env=environment) as process:
+            try:
+                wait("xdg-open", opened.exists, seconds=20)
+                yield opened.resolve()
+            finally:
+                process.terminate()
+                os.close(master)
+                os.close(tty)
 
 
 class Page:

@@ -14,7 +14,8 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import jsonschema
-from browser import Page, chromium, console, wait
+from browser import Page, chromium, console, console_on_a_desktop, wait
+from load import load
 from selenium.webdriver.common.keys import Keys
 
 BIN, CONTEXT, SPEC, ADDRESS = sys.argv[1:]
@@ -48,12 +49,12 @@ def power(verb, host):
     subprocess.run([f"{BIN}/testbed", verb, host], check=True, stdout=sys.stderr)
 
 
-def database():
-    return next(service for service in status()["services"] if service["name"] == "db")["members"]
+def members(name):
+    return next(service for service in status()["services"] if service["name"] == name)["members"]
 
 
-def primary():
-    return next((member["host"] for member in database() if member.get("primary")), None)
+def primary(name="db"):
+    return next((member["host"] for member in members(name) if member.get("primary")), None)
 
 
 def settle():
@@ -72,6 +73,23 @@ def act(page, button, command, confirmation):
     page.press(confirmation)
     page.shows("#state", "done")
     settle()
+
+
+def the_link_is_opened_once(page):
+    with console_on_a_desktop(MUSTER, CONTEXT) as launcher:
+        assert launcher.stat().st_mode & 0o077 == 0
+        link = launcher.read_text().split("url=")[1].split('"')[0]
+        page.driver.get(launcher.as_uri())
+        page.shows("#matrix", "primary")
+        wait("the file's removal", lambda: not launcher.exists())
+        page.go("/services/none", "h1", "Not found")
+        page.inspect("not-found")
+        page.script("localStorage.clear()")
+        page.shows("h1", "Not signed in")
+        page.driver.get(link)
+        time.sleep(1)
+        assert page.text("h1") == "Not signed in"
+        page.inspect("signed-out")
 
 
 def a_viewer_only_reads(page):
@@ -95,7 +113,9 @@ def planned_changes_are_silent(page):
     page.go("/services/web", ".log", "<img src=x> two")
     assert page.script("return document.querySelector('main img') === null")
     page.inspect("app")
-    act(page, "Roll back", "muster service rollback web --to", "Roll back web")
+    with load(status()["entry_points"][0]["addresses"]) as results:
+        act(page, "Roll back", "muster service rollback web --to", "Roll back web")
+    assert len(results) > 20 and set(results) == {200}, results
     page.go("/services/web", ".log", "<img src=x> one")
     before = primary()
     page.go("/services/db", "#members", "KiB of WAL")
@@ -112,7 +132,7 @@ def a_host_loses_power(page):
     leader = next(one["endpoint"] for one in view["coordinators"] if one["leader"]).split(":")[0]
     host = next(one["name"] for one in view["hosts"] if one["address"] == leader)
     if primary() != host:
-        slot = next(member["slot"]["index"] for member in database() if member["host"] == host)
+        slot = next(member["slot"]["index"] for member in members("db") if member["host"] == host)
         muster("service", "switchover", "db", "--to", str(slot))
         settle()
     page.go("/", "h1", "No problems")
@@ -122,19 +142,21 @@ def a_host_loses_power(page):
     page.press(host)
 
     def when(is_down):
-        return wait("the loss", lambda: is_down() and time.monotonic(), pause=0.05)
+        return wait("the loss", lambda: is_down() and time.monotonic(), pause=0.1)
 
-    start = time.monotonic()
-    power("kill", host)
-    with ThreadPoolExecutor() as pool:
-        in_status = pool.submit(when, lambda: any(one["liveness"] == "down" for one in status()["hosts"]))
-        behind = when(lambda: "down" in page.text(f"#host-{host}")) - in_status.result()
-    page.shows("#problems", "db failed over")
-    page.inspect("failover")
-    record("status")
-    page.go("/hosts", "main", "Coordinators")
-    page.inspect("hosts")
-    wait("a notification", lambda: messages)
+    with load([one for one in view["entry_points"][0]["addresses"] if one != leader]) as results:
+        start = time.monotonic()
+        power("kill", host)
+        with ThreadPoolExecutor() as pool:
+            in_status = pool.submit(when, lambda: any(one["liveness"] == "down" for one in status()["hosts"]))
+            behind = when(lambda: "down" in page.text(f"#host-{host}")) - in_status.result()
+        page.shows("#problems", "db failed over")
+        page.inspect("failover")
+        record("status")
+        page.go("/hosts", "main", "Coordinators")
+        page.inspect("hosts")
+        wait("a notification", lambda: messages)
+    assert set(results[-50:]) == {200}, results
     # Long enough for the loss of redundancy to be due as a message of its own.
     time.sleep(130)
     power("start", host)
@@ -162,6 +184,24 @@ def a_drill_is_watched(page):
     for command in (["top"], ["op-ls", "--all"], ["image-ls"], ["service-history", "web"], ["events"]):
         record(*command)
     wait("the failover's notification", lambda: any("db failed over" in message["text"] for message in messages[2:]))
+
+
+def a_question_is_answered(page):
+    cache = "  cache: { kind: redis, mode: replicated }\nnotify:"
+    muster("apply", "-", stdin=Path(SPEC).read_text().replace("notify:", cache))
+    host = primary("cache")
+    power("kill", host)
+    page.go("/operations", ".problem", "on cache is paused")
+    page.inspect("question")
+    wait("its notification", lambda: any("of cache) is paused" in message["text"] for message in messages))
+    page.press("Continue")
+    page.shows("dialog[open]", "Type cache")
+    page.inspect("dialog-question")
+    page.type("cache" + Keys.ENTER)
+    page.shows("#state", "done")
+    wait("another primary", lambda: primary("cache") not in (host, None), pause=1)
+    power("start", host)
+    settle()
 
 
 def the_quorum_is_lost(page):
@@ -202,10 +242,17 @@ def main():
     samples = {}
     with chromium() as driver, console(MUSTER, CONTEXT) as link:
         page = Page(driver)
+        the_link_is_opened_once(page)
         a_viewer_only_reads(page)
         driver.get(link)
         page.shows("#matrix", "primary")
-        for step in (planned_changes_are_silent, a_host_loses_power, a_drill_is_watched, the_quorum_is_lost):
+        for step in (
+            planned_changes_are_silent,
+            a_host_loses_power,
+            a_drill_is_watched,
+            a_question_is_answered,
+            the_quorum_is_lost,
+        ):
             print(step.__name__, samples, file=sys.stderr)
             samples.update(step(page) or {})
     for name, output in outputs.items():

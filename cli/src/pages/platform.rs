@@ -60,7 +60,8 @@ pub fn stale_heading(view: &PlatformView, paint: Paint) -> String {
     let Some(stale) = &view.stale else { return String::new() };
     let hosts = |reached: bool| {
         let hosts = view.hosts.iter().filter(|host| stale.reachable_hosts.contains(&host.name) == reached);
-        let names: Vec<&str> = hosts.map(|host| host.name.as_str()).collect();
+        let mut names: Vec<&str> = hosts.map(|host| host.name.as_str()).collect();
+        names.sort_unstable();
         if names.is_empty() { "none".to_owned() } else { names.join(", ") }
     };
     let title = format!(

@@ -27,14 +27,23 @@ pub fn state(page: &Page<'_>, host: &HostView) -> (&'static str, &'static str) {
     }
 }
 
+/// By name, with `vps-2` before `vps-10`.
+pub fn sorted<'a>(page: &Page<'a>) -> Vec<&'a HostView> {
+    let mut hosts: Vec<_> = page.view.hosts.iter().collect();
+    hosts.sort_by_key(|host| {
+        let name = host.name.as_str();
+        (name.trim_end_matches(char::is_numeric), name.len(), name)
+    });
+    hosts
+}
+
 pub fn of_coordinator<'a>(page: &Page<'a>, coordinator: &CoordinatorView) -> Option<&'a str> {
     let address = coordinator.endpoint.parse::<SocketAddr>().ok()?.ip().to_string();
     page.view.hosts.iter().find(|host| host.address == address).map(|host| host.name.as_str())
 }
 
 pub fn render(page: &Page<'_>) -> Markup {
-    let mut hosts: Vec<_> = page.view.hosts.iter().collect();
-    hosts.sort_by_key(|host| &host.name);
+    let hosts = sorted(page);
     let coordinator = |one: &CoordinatorView| {
         let role = if one.leader {
             "leader"
@@ -65,7 +74,7 @@ fn row(page: &Page<'_>, host: &HostView) -> [Markup; 8] {
         html! { b { (host.name) } small { (host.address) } },
         html! {
             (dot(tone, word))
-            @if page.is_current { small { "changed " (page.relative(host.since)) } }
+            @if page.is_current && host.liveness == Liveness::Down { small { "lost " (page.relative(host.since)) } }
             @for condition in &host.conditions { p.condition { (prose(&condition.text)) } }
         },
         html! { (host.zone) @for (key, value) in &host.labels { small { (key) "=" (value) } } },

@@ -16,8 +16,7 @@ pub fn render(
     selected: &str,
     loss: Option<&WhatIfView>,
 ) -> Markup {
-    let mut hosts: Vec<&HostView> = page.view.hosts.iter().collect();
-    hosts.sort_by_key(|host| &host.name);
+    let hosts = hosts::sorted(page);
     let has_columns = hosts.len() <= COLUMNS_MAX;
     let columns = if has_columns { &hosts[..] } else { &[] };
     let is_failed: Vec<bool> = columns.iter().map(|host| hosts::state(page, host).0 == "bad").collect();

@@ -55,7 +55,11 @@ fn figures(page: &Page<'_>) -> Markup {
     let leader = view.coordinators.iter().find(|one| one.leader);
     html! {
         dl.figures {
-            (figure("Services available", share(up_to(HealthWord::Critical), services().count()), format!("{} healthy", up_to(HealthWord::Healthy))))
+            @if page.is_current {
+                (figure("Services available", share(up_to(HealthWord::Critical), services().count()), format!("{} healthy", up_to(HealthWord::Healthy))))
+            } @else {
+                (figure("Services available", "unknown", format!("last known: {} of {}", up_to(HealthWord::Critical), services().count())))
+            }
             (figure("Hosts up", share(hosts, view.hosts.len()), format!("{} members", view.hosts.iter().map(|host| host.members).sum::<u32>())))
             (figure("Coordinators", share(coordinators, view.coordinators.len()), html! {
                 @if let Some(leader) = leader { "leader: " (hosts::of_coordinator(page, leader).unwrap_or(&leader.endpoint)) } @else { "no leader" }
@@ -72,7 +76,7 @@ fn prediction(loss: &WhatIfView) -> Markup {
     let stopped: Vec<_> =
         loss.services.iter().filter(|one| !one.writes || !one.reads).map(|one| &one.service).collect();
     html! {
-        p { b { "The loss of " (loss.host) " would stop " @if stopped.is_empty() { "no service" } @else { (list(&stopped)) } "." } }
+        p { b { "The loss of " (loss.host) " would stop " @if stopped.is_empty() { "no service" } @else { (list(&stopped)) } "." } " " a href="#/" { "Clear selection" } }
         @if let Some(line) = &loss.control_plane { p.muted { (prose(line)) } }
     }
 }

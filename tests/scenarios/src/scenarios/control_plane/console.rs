@@ -17,7 +17,7 @@ pub const CONSOLE: Scenario = Scenario {
     what: "the web console acts as its role allows, follows a host loss and outlasts the quorum; that loss is one notification, and an update none",
     tier: Tier::Full,
     hosts: 3,
-    images: &["backup", "backup-postgres-17", "traefik"],
+    images: &["backup", "backup-postgres-17", "backup-redis-8", "redis-8", "traefik"],
     runs: 1,
     medians: &[("page_behind_status_s", 2.0), ("notified_s", 30.0), ("status_without_quorum_s", 3.0)],
     act: run,
