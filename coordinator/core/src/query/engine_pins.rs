@@ -15,6 +15,8 @@ pub(super) struct Pins<'a> {
     pub present: Option<&'a PlatformSpec>,
     /// A coordinator of 0.1 may still read the spec, so new services are created as 0.1 would.
     pub upgrading: bool,
+    /// A coordinator of 0.2 may still read the spec, so kinds add no settings of their own.
+    pub before_format_4: bool,
     /// The backup containers do not keep their images.
     pub upgrade_backups: bool,
 }
@@ -40,7 +42,9 @@ impl Pins<'_> {
         if let Some(version) = versions_of(spec).and_then(|versions| self.version(versions, present, spec)) {
             spec.settings.insert(engine_version::KEY.to_owned(), version.into());
         }
-        if let Some(kind) = kind(spec.kind.as_str()).and_then(|kind| kind.configurable()) {
+        if let Some(kind) = kind(spec.kind.as_str()).and_then(|kind| kind.configurable())
+            && !self.before_format_4
+        {
             kind.complete(spec, present);
         }
         let keeps_first_image = present.is_some_and(|present| present.image().is_none());

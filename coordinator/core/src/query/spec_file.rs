@@ -23,6 +23,17 @@ static SCHEMAS: LazyLock<BTreeMap<&str, Arc<Value>>> = LazyLock::new(|| {
     written.filter_map(|kind| Some((kind.name(), Arc::new(kind.configurable()?.schema())))).collect()
 });
 
+/// Settings of built-in kinds that 0.2 does not know.
+const SETTINGS_OF_FORMAT_4: [&str; 7] = [
+    "standby",
+    "entry",
+    "build",
+    "probe.http.host",
+    "probe.http.scheme",
+    "probe.http.from_route",
+    "pool.ignore_parameters",
+];
+
 /// What a spec is read with, besides its text.
 #[derive(Debug, Clone, Default)]
 pub struct Options<'a> {
@@ -78,7 +89,8 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
         return Err(found);
     }
     let upgrade_backups = options.supplied.is_some_and(|supplied| supplied.upgrade_backups);
-    let pins = Pins { present: options.present, upgrading: options.upgrading, upgrade_backups };
+    let Options { present, upgrading, before_format_4, .. } = *options;
+    let pins = Pins { present, upgrading, before_format_4, upgrade_backups };
     let expand =
         |parsed| wiring::expand(parsed, &library, &|name, kind| schema_of(&library, name, kind), pins);
     if let Some(phase) = options.supplied.and_then(|supplied| supplied.phase) {
@@ -112,9 +124,21 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
 fn field_of_format_4(service: &ServiceSpec) -> Option<&'static str> {
     let has_new_route =
         service.routes.iter().any(|route| route.sticky || route.compress || route.redirect.is_some());
-    let common = service.auto_repair.map(|_| "auto_repair").or_else(|| has_new_route.then_some("routes"));
-    common
-        .or_else(|| ["standby", "entry", "build"].into_iter().find(|key| service.settings.contains_key(*key)))
+    let setting = |path: &str| {
+        let mut keys = path.split('.');
+        let first = service.settings.get(keys.next()?)?;
+        keys.try_fold(first, |value, key| value.get(key))
+    };
+    let has_new_signal =
+        setting("stop.signal").is_some_and(|signal| signal == "SIGUSR2" || signal == "SIGWINCH");
+    [
+        (service.auto_repair.is_some(), "auto_repair"),
+        (has_new_route, "routes"),
+        (has_new_signal, "stop.signal"),
+    ]
+    .into_iter()
+    .chain(SETTINGS_OF_FORMAT_4.map(|path| (setting(path).is_some(), path)))
+    .find_map(|(is_used, path)| is_used.then_some(path))
 }
 
 fn schema_of(library: &Library<'_>, service: &str, kind: &str) -> Option<Arc<Value>> {
@@ -172,8 +196,13 @@ pub fn with_setting(
                 if key == "image" {
                     // The version follows the new tag, or stays if the tag names none.
                     service.settings.remove(engine_version::KEY);
-                    Pins { present: Some(present), upgrading: true, upgrade_backups: false }
-                        .complete(name, service);
+                    Pins {
+                        present: Some(present),
+                        upgrading: true,
+                        before_format_4: true,
+                        upgrade_backups: false,
+                    }
+                    .complete(name, service);
                 }
                 wiring::canonicalize(service);
             }

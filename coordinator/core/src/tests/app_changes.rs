@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::runs::{is_at, members, with};
 use super::{World, host_id, name};
+use crate::query::spec_file;
 use crate::reconcile::rollback_of;
 use crate::state::command::{Command, CommandKind};
 use crate::state::{Member, OperationKind, State};
@@ -78,6 +79,27 @@ fn a_probe_gets_its_headers_when_its_agent_is_upgraded() {
     world.settled = None;
     world.run_until("headers", has_headers);
     assert!(world.state.operations.is_empty());
+}
+
+#[test]
+fn no_setting_is_stored_that_a_coordinator_of_0_2_would_reject() {
+    let parse = |settings: &str, before_format_4| {
+        let yaml = format!(
+            "muster: 1\nplatform: demo\nservices:\n  web: {{ kind: app, image: web:1, routes: [{{ host: a.test, port: 80 }}], {settings} }}\n"
+        );
+        let parsed =
+            spec_file::parse_with(&yaml, &spec_file::Options { before_format_4, ..Default::default() });
+        parsed.map(|parsed| json!(parsed.spec).to_string()).map_err(|mut found| found.remove(0).path)
+    };
+    let stores_default = |old| parse("probe: { http: { port: 80 } }", old).unwrap().contains("from_route");
+    assert_eq!([true, false].map(stores_default), [false, true]);
+    for (settings, path) in [
+        ("probe: { http: { port: 80, host: a.test } }", "services.web.probe.http.host"),
+        ("stop: { signal: SIGWINCH }", "services.web.stop.signal"),
+    ] {
+        assert_eq!(parse(settings, true).unwrap_err(), path);
+        assert!(parse(settings, false).is_ok());
+    }
 }
 
 #[test]
