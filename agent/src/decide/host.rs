@@ -241,7 +241,12 @@ impl Host {
             Some((member.container_hash().to_owned(), hints::of_start_error(message, root)?))
         });
         let cause = hint.as_ref().map(|(_, hint)| hint.cause);
-        self.memory.entry(id).or_default().hint = hint;
+        let memory = self.memory.entry(id).or_default();
+        // A program that cannot be executed is a crash loop, although each attempt gets a new container.
+        if hint.is_some() {
+            memory.restarts = memory.restarts.max(memory.crashes);
+        }
+        memory.hint = hint;
         let Some(run) = self.ledger.runs.remove(&id) else { return false };
         self.ledger.runs.extend(run.refused(cause).map(|run| (id, run)));
         true
@@ -451,6 +456,23 @@ mod tests {
         assert_eq!(step.kind, StepKind::Wait { why });
         let later = Timestamp(20_000);
         assert_eq!(state.steps(later, &stopped, &gates()).remove(0).kind, StepKind::Remove);
+    }
+
+    #[test]
+    fn failed_starts_count_as_restarts_only_if_the_program_cannot_be_executed() {
+        for (message, restarts) in [(r#"exec: "/app": no such file or directory"#, 3), ("timeout", 0)] {
+            let (mut state, seen) = started(|_| {});
+            let start = Step { member: seen.member, container: None, kind: StepKind::Start };
+            for _ in 0..4 {
+                state.memory.entry(seen.member).or_default().created();
+                state.finish(
+                    Timestamp(20),
+                    &start,
+                    Outcome::Failed(Refusal::Engine { message: message.to_owned() }),
+                );
+            }
+            assert_eq!(state.memory[&seen.member].restarts, restarts, "{message}");
+        }
     }
 
     #[test]
