@@ -14,6 +14,7 @@ use super::{Archive, not_copied, registry, save};
 use crate::exit::{Exit, Failure};
 
 /// An image in the local Docker or in a file.
+#[derive(Clone)]
 pub struct Image {
     /// Its content.
     pub config: ImageConfig,
@@ -22,13 +23,14 @@ pub struct Image {
     source: Source,
 }
 
+#[derive(Clone)]
 enum Source {
     Docker { id: String },
     Saved(Blobs),
 }
 
 impl Image {
-    /// Looks up an id or name in the local Docker, without reading any layer.
+    /// Looks up an id or name in the local Docker.
     ///
     /// # Errors
     /// Docker does not respond, or has no such image.
@@ -48,11 +50,16 @@ impl Image {
             "config": found["Config"],
             "rootfs": { "diff_ids": found["RootFS"]["Layers"] },
         });
-        Ok(Self {
+        let mut image = Self {
             config: parse_config(config.to_string().as_bytes()).map_err(missing)?,
             tags: serde_json::from_value(found["RepoTags"].clone()).unwrap_or_default(),
             source: Source::Docker { id: found["Id"].as_str().unwrap_or(image).to_owned() },
-        })
+        };
+        // The containerd store may not describe an image of another platform.
+        if image.config.layers.is_empty() {
+            image.blobs(0).await?;
+        }
+        Ok(image)
     }
 
     /// The image in an archive of `docker save`; absent unless it has exactly one.
@@ -84,6 +91,7 @@ impl Image {
             Source::Docker { id } => id.clone(),
         };
         if !self.tags.is_empty()
+            && !self.config.layers.is_empty()
             && let Ok(blobs) = Box::pin(registry::read(&id, &self.config, omitted)).await
         {
             return Ok(blobs);
@@ -91,7 +99,6 @@ impl Image {
         let incomplete = anyhow!("`docker save {id}` wrote an incomplete image; build or pull it again");
         let file = spawn_blocking(move || save(&id)).await??;
         let (_, blobs) = Files::of(&file)?.only_image().ok_or(incomplete)?;
-        // The containerd store may not describe an image of another platform.
         self.config = parse_config(&blobs.config).map_err(anyhow::Error::msg)?;
         self.source = Source::Saved(blobs.clone());
         Ok(blobs.without(omitted))

@@ -122,8 +122,10 @@ pub(crate) async fn run(
     let (output, writer) = std::io::pipe()?;
     let mut docker = Command::new("docker");
     docker.args(arguments).stdin(input.map_or_else(Stdio::null, Stdio::from)).kill_on_drop(true);
-    let mut child =
-        docker.stdout(writer.try_clone()?).stderr(writer).spawn().context("cannot run `docker`")?;
+    let mut child = docker.stdout(writer.try_clone()?).stderr(writer).spawn().map_err(|error| {
+        Failure::new(Exit::Error, format!("cannot run `docker`: {error}"))
+            .hint("install Docker on this machine")
+    })?;
     // The command holds the pipe's writing end; the output ends only once that is closed.
     drop(docker);
     let (mut progress, title) = (Progress::new(console), about.to_owned());

@@ -70,29 +70,10 @@ pub struct Delivered {
     pub sent_bytes: u64,
 }
 
-/// Sends the layers that the hosts lack of `local_image`, an id or name in the local Docker. Hosts give it only `name`.
-/// An image without a local tag is read with `docker save`, which is slower.
+/// Sends the layers of an image that the hosts lack. They give it only `names`.
 ///
 /// # Errors
 /// The image cannot be read, the leader refused it, or no coordinator responds.
-pub async fn deliver(
-    client: &Client,
-    console: &Console,
-    local_image: &str,
-    name: &str,
-    target: &Target,
-) -> Result<Delivered> {
-    let image = Image::in_docker(local_image).await?;
-    // `docker load` on an older agent requires a tag.
-    let is_tagged = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
-    let name = if is_tagged { name.to_owned() } else { format!("{name}:latest") };
-    Box::pin(send_layers(client, console, image, &[name], target)).await
-}
-
-/// Like [`deliver`], for an image from any source.
-///
-/// # Errors
-/// As for [`deliver`].
 pub async fn send_layers(
     client: &Client,
     console: &Console,

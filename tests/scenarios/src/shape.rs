@@ -23,6 +23,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("sso-issuer", "its services stay"),
     ("direct-path", "its services stay"),
     ("hung-app", "its services stay"),
+    ("deploy-small-disk", "its Docker has a small disk without the test images"),
     ("partial-failure-drills", "its services stay"),
     ("hung-s3-server", "its services stay"),
     ("impaired-host", "its services stay"),

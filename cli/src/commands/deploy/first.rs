@@ -54,7 +54,8 @@ pub async fn build(
             .collect();
         let architecture = image::architecture(app, &hosts)?;
         let built = image::build(console, app, &project.directory, spec, architecture).await?;
-        let fingerprint = image::send(client, console, (&built.id, &name), &hosts, UPLOAD).await?.fingerprint;
+        let fingerprint =
+            image::send(client, console, (built.image, &name), &hosts, UPLOAD).await?.fingerprint;
         let content = Content::Local { fingerprint, architecture: architecture.to_owned() };
         images.pins.insert(app.clone(), Pin { image: name, content });
     }

@@ -10,6 +10,7 @@ use muster_model::image::{LABEL_IMAGE, PushState};
 use muster_model::spec::{BuildSpec, Span};
 use tokio::process::Command;
 
+use crate::archive::image::Image;
 use crate::client::Client;
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
@@ -20,7 +21,7 @@ use crate::output::clean;
 /// An image in this machine's Docker.
 #[derive(Clone)]
 pub struct Built {
-    pub id: String,
+    pub image: Image,
     pub commit: Option<String>,
 }
 
@@ -77,45 +78,43 @@ pub async fn build(
     console.note(format!("Building {app}"));
     docker::run(console, app.as_str(), &arguments, None, |_| "nothing was deployed").await?;
     // Another build may have moved the tag. But with the containerd store, some builders report an ID that Docker does not know.
-    let id = match existing(std::fs::read_to_string(id_path)?.trim()).await {
-        Ok(built) => built.id,
-        Err(_) => existing(&muster_model::spec::deployed_image(app, "latest")).await?.id,
+    let image = match Image::in_docker(std::fs::read_to_string(id_path)?.trim()).await {
+        Ok(image) => image,
+        Err(_) => Image::in_docker(&muster_model::spec::deployed_image(app, "latest")).await?,
     };
-    Ok(Built { id, commit })
-}
-
-/// An image that was built or pulled before.
-pub async fn existing(image: &str) -> Result<Built, Failure> {
-    let id = output(Command::new("docker").args(["image", "inspect", "--format={{.Id}}", "--", image])).await;
-    let missing = || {
-        Failure::new(Exit::Error, format!("this machine's Docker has no image {image}"))
-            .hint("build it, or run `docker pull`")
-    };
-    Ok(Built { id: id.ok_or_else(missing)?, commit: None })
+    Ok(Built { image, commit })
 }
 
 async fn commit(directory: &Path) -> Option<String> {
-    let git =
-        async |arguments: &[&str]| output(Command::new("git").current_dir(directory).args(arguments)).await;
+    let git = async |arguments: &[&str]| {
+        let mut git = Command::new("git");
+        let output = git
+            .current_dir(directory)
+            .args(arguments)
+            .stdin(Stdio::null())
+            .kill_on_drop(true)
+            .output()
+            .await
+            .ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
     let commit = git(&["rev-parse", "--short=12", "HEAD"]).await?;
     Some(if git(&["status", "--porcelain", "."]).await?.is_empty() { commit } else { commit + "-dirty" })
-}
-
-async fn output(command: &mut Command) -> Option<String> {
-    let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await.ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// Sends an image under this name. A host that fails gets a copy from another when it needs one.
 pub async fn send(
     client: &Client,
     console: &Console,
-    (id, name): (&str, &str),
+    (image, name): (Image, &str),
     hosts: &BTreeMap<Name, String>,
     timeout: Span,
 ) -> Result<Delivered> {
     let target = Target { hosts: hosts.keys().cloned().collect(), timeout, build: None, brief: true };
-    let delivered = transfer::deliver(client, console, id, name, &target).await?;
+    // `docker load` on an older agent requires a tag.
+    let is_tagged = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+    let names = [if is_tagged { name.to_owned() } else { format!("{name}:latest") }];
+    let delivered = Box::pin(transfer::send_layers(client, console, image, &names, &target)).await?;
     let failed = delivered.view.hosts.iter().filter(|host| host.state == PushState::Failed);
     let failed: Vec<String> =
         failed.map(|host| format!("{} did not get {name}: {}", host.host, clean(&host.text))).collect();

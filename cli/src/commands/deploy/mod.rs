@@ -20,22 +20,24 @@ use self::project::Project;
 use self::rollout::Rollout;
 use super::service::revisions;
 use crate::app::App;
+use crate::archive::image::Image;
 use crate::args::DeployArgs;
 use crate::client::{Client, PATIENCE, WATCHING};
 use crate::console::Console;
 use crate::exit::{self, Exit, Failure};
 
-/// Digits of an image's ID in its tag.
+/// Digits of an image's fingerprint in its tag. Docker's ID would not do: with BuildKit's attestations, each build has a new one.
 const TAG_LEN: usize = 12;
 
 pub async fn run(app: &App, args: &DeployArgs) -> Result<Exit> {
     let (client, console) = (app.client()?, &app.console);
     let (mut images, mut sent_bytes) = (BTreeMap::new(), 0);
     for (name, history, built) in prepare(&client, console, args).await? {
-        let tag: String = built.id.trim_start_matches("sha256:").chars().take(TAG_LEN).collect();
+        let tag: String =
+            built.image.config.fingerprint().trim_start_matches("sha256:").chars().take(TAG_LEN).collect();
         let image = deployed_image(&name, &tag);
         let delivered =
-            image::send(&client, console, (&built.id, &image), &history.hosts, args.timeout).await?;
+            image::send(&client, console, (built.image, &image), &history.hosts, args.timeout).await?;
         sent_bytes += delivered.sent_bytes;
         let commit = args.commit.clone().or(built.commit).unwrap_or_default();
         images.insert(name, DeployedImage { name: image, fingerprint: delivered.fingerprint, commit });
@@ -72,7 +74,8 @@ async fn prepare(
     args: &DeployArgs,
 ) -> Result<Vec<(Name, HistoryView, Built)>> {
     if let Some(name) = &args.image {
-        let (apps, built) = (histories(client, args.apps.iter()).await?, image::existing(name).await?);
+        let apps = histories(client, args.apps.iter()).await?;
+        let built = Built { image: Image::in_docker(name).await?, commit: None };
         return Ok(apps.into_iter().map(|(app, history)| (app, history, built.clone())).collect());
     }
     let (project, platform) =

@@ -11,21 +11,33 @@ use tempfile::TempDir;
 
 use crate::cli::Cli;
 use crate::clock::{step, wait};
-use crate::platform::Platform;
+use crate::platform::{Platform, exec};
 use crate::scenarios::gateway::https::Client;
 use crate::specs;
 use crate::suite::{Scenario, Tier};
 
-pub const SCENARIOS: &[Scenario] = &[Scenario {
-    name: "deploy",
-    what: "deploys survive apply, a failed one is rolled back, rollbacks keep restrictions, and a deployer is confined",
-    tier: Tier::Commit,
-    hosts: 3,
-    images: &["traefik"],
-    runs: 1,
-    medians: &[],
-    act: run,
-}];
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "deploy",
+        what: "deploys survive apply, a failed one is rolled back, rollbacks keep restrictions, and a deployer is confined",
+        tier: Tier::Commit,
+        hosts: 3,
+        images: &["traefik"],
+        runs: 1,
+        medians: &[],
+        act: run,
+    },
+    Scenario {
+        name: "deploy-small-disk",
+        what: "deploys that together exceed Docker's disk all succeed, and the previous version can still return",
+        tier: Tier::Full,
+        hosts: 1,
+        images: &[],
+        runs: 1,
+        medians: &[],
+        act: small_disk,
+    },
+];
 
 const SOON: Duration = Duration::from_secs(30);
 const SERVICES: &str = r"  edge: { kind: gateway, replicas: 3, drain: { delay: 0s, timeout: 1s } }
@@ -47,7 +59,13 @@ struct Project<'a> {
     directory: TempDir,
 }
 
-impl Project<'_> {
+impl<'a> Project<'a> {
+    fn new(platform: &'a Platform) -> Result<Self> {
+        let builder = Builder::start(platform.testbed.config())?;
+        let base = builder.image_id(platform.testbed.config(), "busybox")?;
+        Ok(Self { platform, builder, base, directory: tempfile::tempdir()? })
+    }
+
     fn edit(&self, version: &str, command: &str) -> Result<()> {
         self.write("index.html", version)?;
         self.write("Dockerfile", &format!("FROM {}\nCOPY index.html /www/\nCMD {command}\n", self.base))
@@ -83,9 +101,7 @@ impl Project<'_> {
 }
 
 fn run(platform: &Platform) -> Result<Value> {
-    let (builder, admin) = (Builder::start(platform.testbed.config())?, &platform.cli);
-    let base = builder.image_id(platform.testbed.config(), "busybox")?;
-    let project = Project { platform, builder, base, directory: tempfile::tempdir()? };
+    let (project, admin) = (Project::new(platform)?, &platform.cli);
     let spec = specs::platform(&platform.settings, &[SERVICES.to_owned()]);
     step("apply builds the first image, and keeps a deployed one", || {
         project.write("platform.yaml", &spec)?;
@@ -95,6 +111,9 @@ fn run(platform: &Platform) -> Result<Value> {
         project.expect(admin, "deploy --commit abc123", 0, "site is deployed as revision 2")?;
         project.expect(admin, "plan platform.yaml", 0, "No changes")?;
         project.expect(admin, "deploy site", 0, "already has this image")?;
+        // Another ID with the same content, as BuildKit's attestations give every build.
+        project.edit("v-two", &format!("{SERVE}\nEXPOSE 8080"))?;
+        project.expect(admin, "deploy site", 0, "already present")?;
         project.responds(200)
     })?;
     step("a rollback keeps a restriction", || {
@@ -119,6 +138,11 @@ fn run(platform: &Platform) -> Result<Value> {
             Vec::from_iter(history.revisions[..2].iter().map(|one| (one.served, one.commit.as_deref())));
         ensure!(found == [(Some(true), Some("abc123")), (Some(false), None)], "{history:?}");
         Ok(())
+    })?;
+    step("a missing program does not use up the deadline", || {
+        project.edit("v-three", r#"["/no-such-program"]"#)?;
+        project.expect(admin, "deploy --timeout 1m", 4, "the previous version is serving")?;
+        ["site", "worker"].iter().try_for_each(|app| project.runs(app, "v-two"))
     })?;
     step("a deployer", || deployer(&project))?;
     for service in ["site", "worker", "edge"] {
@@ -165,4 +189,25 @@ fn deployer(project: &Project<'_>) -> Result<()> {
         })?;
     }
     Ok(())
+}
+
+/// Docker's disk holds five images, which is fewer than a host keeps while it has room.
+fn small_disk(platform: &Platform) -> Result<Value> {
+    const MOUNT: &str = "truncate -s 512M $0 && mkfs.ext4 -q -m 0 $0 && mount -o loop $0 /var/lib/docker";
+    let (project, admin, host) = (Project::new(platform)?, &platform.cli, platform.hosts()?.remove(0));
+    host.engine_kill()?;
+    exec(&host, &["sh", "-c", MOUNT, "/var/lib/muster/docker.img"])?;
+    host.engine_start()?;
+    let service = "  site: { kind: app, build: ., stop: { timeout: 1s } }\n".to_owned();
+    project.write("platform.yaml", &specs::platform(&platform.settings, &[service]))?;
+    for version in 1..=9 {
+        let filler = "USER 0\nRUN dd if=/dev/urandom of=/filler bs=1M count=75";
+        project.edit(&format!("v-{version}"), &format!("{SERVE}\n{filler}"))?;
+        let command = if version == 1 { "apply platform.yaml" } else { "deploy" };
+        step(&format!("version {version}"), || project.expect(admin, command, 0, "Building site"))?;
+        project.runs("site", &format!("v-{version}"))?;
+    }
+    project.expect(admin, "service rollback site", 0, "From revision 9 to 8")?;
+    project.runs("site", "v-8")?;
+    Ok(json!({}))
 }
