@@ -89,12 +89,16 @@ pub fn rollback(
         // A repeated command, or one after an automatic rollback, must not go further back.
         None if row.rolled_back == Some(row.revision) => {
             view.resumes = !is_rolled_out(state, name, row);
-            let further = last_good(state, name, row.revision, scope)
-                .map(|to| format!("; to go further back, pass `--to {to}`"));
+            let undo =
+                served::revision(state, name).filter(|to| view.resumes && differs(state, name, *to, scope));
+            let further = last_good(state, name, row.revision, scope);
+            let advice = undo
+                .map(|to| format!("; if it does not start, undo it with `--to {to}`"))
+                .or_else(|| further.map(|to| format!("; to go further back, pass `--to {to}`")));
             view.notes.push(format!(
                 "revision {} is already a rollback{}",
                 row.revision,
-                further.unwrap_or_default()
+                advice.unwrap_or_default()
             ));
             return Ok(view);
         }

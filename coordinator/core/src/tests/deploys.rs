@@ -127,6 +127,28 @@ fn a_rollback_of_the_image_keeps_settings_and_skips_what_never_served() {
 }
 
 #[test]
+fn a_rollback_that_does_not_start_names_the_revision_that_serves() {
+    let mut world = deployed();
+    deploy(&mut world, "never:3", "shop:2");
+    world.rounds(8);
+    deploy(&mut world, "shop:4", "shop:4");
+    settle(&mut world, "shop:4");
+    world.request("web", OperationKind::RollbackTo { revision: Revision(3), scope: Scope::Image });
+    world.rounds(8);
+    let plan = revisions::rollback(
+        &world.state,
+        &name("web"),
+        &world.state.services[&name("web")],
+        None,
+        Scope::Image,
+    );
+    assert_eq!(
+        plan.unwrap().notes,
+        ["revision 5 is already a rollback; if it does not start, undo it with `--to 4`"]
+    );
+}
+
+#[test]
 fn a_rollback_opens_nothing() {
     let app = |routes: Value, ports: Value| {
         serde_json::from_value::<ServiceSpec>(json!({ "kind": "app", "routes": routes, "ports": ports }))
