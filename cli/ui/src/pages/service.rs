@@ -95,7 +95,7 @@ async fn logs(page: &Page<'_>, service: &ServiceView) -> Markup {
     if !page.session.may_operate {
         return empty("A viewer cannot read logs.");
     }
-    let mut members: Vec<_> = service.members.iter().collect();
+    let mut members: Vec<_> = service.members.iter().filter(|member| member.state != "retiring").collect();
     members.sort_by_key(|member| member.failure.is_none());
     members.truncate(LOG_MEMBERS_MAX);
     let read = members
