@@ -175,3 +175,30 @@ async fn jobs_that_start_from_one_stored_context_share_its_renewal() {
     }))
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stored_deployer_key_outlives_its_certificate_in_any_number_of_jobs() {
+    bounded(Box::pin(async {
+        let life = Duration::from_secs(9);
+        let cluster = Cluster::three_with_life(Some(life.as_secs())).await;
+        let spec = serde_json::json!({
+            "muster": 1,
+            "platform": cluster.status(0).await.platform,
+            "services": { "web": { "kind": "app", "build": "." } },
+        });
+        until("apply", async || cluster.operator(0).apply(None, spec.to_string(), 0).await).await;
+        let file = cluster.path().join("ci.json");
+        let add = ["operator", "add", "ci", "--role", "deployer", "--services", "web", "--out"];
+        let added = cluster.cli(&cluster.context, &[&add[..], &[&file.to_string_lossy()]].concat()).await;
+        assert!(added.ok, "{}", added.err);
+        let stored = std::fs::read(&file).expect("a context");
+        tokio::time::sleep(life + Duration::from_secs(1)).await;
+        for job in 0..20 {
+            std::fs::write(&file, &stored).expect("a file");
+            let ended = cluster.cli(&file, &["service", "history", "web"]).await;
+            assert!(ended.ok, "job {job}: {}", ended.err);
+            assert_ne!(std::fs::read(&file).expect("a context"), stored, "each job renews");
+        }
+    }))
+    .await;
+}
