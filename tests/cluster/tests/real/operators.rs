@@ -179,14 +179,21 @@ async fn jobs_that_start_from_one_stored_context_share_its_renewal() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stored_deployer_key_outlives_its_certificate_in_any_number_of_jobs() {
     bounded(Box::pin(async {
-        let life = Duration::from_secs(9);
+        let life = Duration::from_secs(15);
         let cluster = Cluster::three_with_life(Some(life.as_secs())).await;
         let spec = serde_json::json!({
             "muster": 1,
             "platform": cluster.status(0).await.platform,
             "services": { "web": { "kind": "app", "build": "." } },
         });
-        until("apply", async || cluster.operator(0).apply(None, spec.to_string(), 0).await).await;
+        let _hosts = crate::reads::hosts(&cluster).await;
+        until("a host has room for the app", async || {
+            match cluster.fresh_operator(0).await.apply(None, spec.to_string(), 0).await {
+                Ok(1..) => Ok(()),
+                other => Err(other),
+            }
+        })
+        .await;
         let file = cluster.path().join("ci.json");
         let add = ["operator", "add", "ci", "--role", "deployer", "--services", "web", "--out"];
         let added = cluster.cli(&cluster.context, &[&add[..], &[&file.to_string_lossy()]].concat()).await;
