@@ -69,14 +69,14 @@ pub fn apply(
         ulimits: options.ulimits.clone(),
         host_mounts: Vec::new(),
     };
+    let argv = match options.idle {
+        true => vec![protocol::IDLE.to_owned()],
+        false => command_line(options.entrypoint.as_deref(), &wanted.command, image),
+    };
+    if argv.is_empty() {
+        return Err("the image has no default command; set `command`".to_owned());
+    }
     if setup.launcher || options.entrypoint.is_some() {
-        let argv = match options.idle {
-            true => vec![protocol::IDLE.to_owned()],
-            false => command_line(options.entrypoint.as_deref(), &wanted.command, image),
-        };
-        if argv.is_empty() {
-            return Err("the image has no default command; set `command`".to_owned());
-        }
         // Docker adds nothing from the image to a container that has its own entrypoint.
         let mut argv = if setup.launcher { launcher::wrap(&argv) } else { argv };
         wanted.command = argv.split_off(1);

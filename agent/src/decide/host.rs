@@ -180,6 +180,12 @@ impl Host {
         self.busy.remove(&step.member);
         let run_changed = match (&step.kind, &outcome) {
             (StepKind::Start, Outcome::Failed(why)) => self.start_refused(step.member, why),
+            (StepKind::Create { .. }, Outcome::Failed(Refusal::Setup { .. })) => {
+                if let Some(hash) = self.member(step.member).map(|it| it.container_hash().to_owned()) {
+                    self.memory.entry(step.member).or_default().definition_failed(hash);
+                }
+                false
+            }
             _ => false,
         };
         let memory = self.memory.entry(step.member).or_default();
@@ -196,7 +202,7 @@ impl Host {
                 memory.start_failed(now, why);
             }
             (StepKind::Remove, Outcome::Done) => {
-                (memory.problem, memory.stays, memory.removals) = (None, None, 0);
+                (memory.problem, memory.stays, memory.removals, memory.restarts) = (None, None, 0, 0);
             }
             (StepKind::Remove | StepKind::Quarantine, Outcome::Failed(why)) => {
                 memory.removal_failed(now, why);
@@ -242,9 +248,8 @@ impl Host {
         });
         let cause = hint.as_ref().map(|(_, hint)| hint.cause);
         let memory = self.memory.entry(id).or_default();
-        // A program that cannot be executed is a crash loop, although each attempt gets a new container.
-        if hint.is_some() {
-            memory.restarts = memory.restarts.max(memory.crashes);
+        if let Some((hash, _)) = &hint {
+            memory.definition_failed(hash.clone());
         }
         memory.hint = hint;
         let Some(run) = self.ledger.runs.remove(&id) else { return false };
@@ -459,19 +464,33 @@ mod tests {
     }
 
     #[test]
-    fn failed_starts_count_as_restarts_only_if_the_program_cannot_be_executed() {
-        for (message, restarts) in [(r#"exec: "/app": no such file or directory"#, 3), ("timeout", 0)] {
-            let (mut state, seen) = started(|_| {});
-            let start = Step { member: seen.member, container: None, kind: StepKind::Start };
+    fn failed_attempts_count_as_restarts_only_if_the_definition_is_at_fault() {
+        let engine = |message: &str| Refusal::Engine { message: message.to_owned() };
+        let create = StepKind::Create { first: false };
+        for (kind, why, restarts) in [
+            (StepKind::Start, engine(r#"exec: "/app": no such file or directory"#), 3),
+            (create.clone(), Refusal::Setup { problem: "no such user".to_owned() }, 3),
+            (StepKind::Start, engine("timeout"), 0),
+            (create, engine("timeout"), 0),
+        ] {
+            let (mut state, _) = started(|_| {});
+            state.memory.entry(M).or_default().restarts = 7;
+            let remove = Step { member: M, container: None, kind: StepKind::Remove };
+            state.finish(Timestamp(10), &remove, Outcome::Done);
+            let step = Step { member: M, container: None, kind };
             for _ in 0..4 {
-                state.memory.entry(seen.member).or_default().created();
-                state.finish(
-                    Timestamp(20),
-                    &start,
-                    Outcome::Failed(Refusal::Engine { message: message.to_owned() }),
-                );
+                state.finish(Timestamp(20), &step, Outcome::Failed(why.clone()));
             }
-            assert_eq!(state.memory[&seen.member].restarts, restarts, "{message}");
+            let reported = |state: &Host| {
+                status(state.plan().unwrap(), Some(&[]), &state.facts(&gates()), &[], &|_| Vec::new())[0]
+                    .restarts
+            };
+            assert_eq!(reported(&state), restarts, "{why:?}");
+
+            let mut corrected = member(1);
+            corrected.rendered.image = "muster/busybox:1.36".to_owned();
+            state.ledger.accept(plan(2, vec![corrected]), &host(), PLATFORM).unwrap();
+            assert_eq!(reported(&state), 0, "{why:?}");
         }
     }
 

@@ -34,7 +34,7 @@ pub fn status(
                 revision: container.map_or(member.revision, |c| c.revision),
                 container_hash: container.map(|c| c.hash.clone()).unwrap_or_default(),
                 state: state(member.member, container, seen.is_some(), facts, steps),
-                restarts: memory.map_or(0, |memory| memory.restarts),
+                restarts: memory.map_or(0, |it| it.reported_restarts(member.container_hash())),
                 restarts_done: container.map_or(0, |c| c.restarts),
                 releases: memory.map_or(0, |memory| memory.releases),
                 system_id: facts.ledger.volumes.get(&member.member).and_then(|v| v.system_id.clone()),

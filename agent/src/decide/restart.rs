@@ -25,6 +25,8 @@ pub struct Memory {
     pub crashes: u32,
     /// Restarts by the agent since the container was created.
     pub restarts: u32,
+    /// Failed attempts to set up or execute a container since the last start, with the hash of its definition.
+    pub unstartable: Option<(String, u32)>,
     /// How often the member released its primary role after a stop.
     pub releases: u32,
     /// The earliest time of the next start.
@@ -109,7 +111,25 @@ impl Memory {
             self.restarts = self.restarts.saturating_add(1);
         }
         self.problem = None;
+        self.unstartable = None;
         self.phase = Phase::Running { since: now };
+    }
+
+    /// Records that a container with this definition could not be set up, or its program could not be executed.
+    pub fn definition_failed(&mut self, hash: String) {
+        let attempts = self.failed_attempts(&hash).saturating_add(1);
+        self.unstartable = Some((hash, attempts));
+    }
+
+    /// The restarts to report while the plan has the definition `hash`. Repeated attempts to start an unusable
+    /// definition count as restarts, although none of them reuses a container.
+    #[must_use]
+    pub fn reported_restarts(&self, hash: &str) -> u32 {
+        self.restarts.max(self.failed_attempts(hash).saturating_sub(1))
+    }
+
+    fn failed_attempts(&self, hash: &str) -> u32 {
+        self.unstartable.as_ref().filter(|(failed, _)| failed == hash).map_or(0, |(_, attempts)| *attempts)
     }
 
     /// Records the failure of a start or its preparation, and extends the back-off.

@@ -26,7 +26,7 @@ pub(super) async fn for_create(
     first: bool,
 ) -> Result<NewContainer, StepError> {
     let mut wanted = profile::container(plan, member, &shared.places(member.member), first);
-    if !member.rendered.options.is_default() {
+    if !member.rendered.options.is_default() || wanted.command.is_empty() {
         let image = shared.runtime.image_config(&wanted.image).await?;
         let user = match options::image_user(&member.rendered, &image) {
             Some(spec) => look_up(shared, &wanted, spec).await?,

@@ -41,7 +41,7 @@ pub fn undo(turn: &Turn<'_>) -> Option<Vec<(Name, Vec<Act>)>> {
     acts.iter().any(|(name, _)| *name == turn.operation.service).then_some(acts)
 }
 
-/// Fails the deploy early if its new member keeps exiting.
+/// Fails the deploy early if its new member keeps exiting, or its container cannot be created.
 pub fn crash_loop(turn: &Turn<'_>) -> Option<Advance> {
     deploy_of(turn)?;
     let member = turn
@@ -51,7 +51,8 @@ pub fn crash_loop(turn: &Turn<'_>) -> Option<Advance> {
         .filter(|member| member.pending.is_none())?;
     let is_newest =
         member.rendering.as_ref()?.revision == turn.state.services.get(&member.slot.service)?.revision;
-    let seen = member.seen().filter(|seen| is_newest && !seen.running && seen.restarts >= RESTARTS_MAX)?;
+    let seen = if member.is_missing() { member.observed.as_ref() } else { member.seen() };
+    let seen = seen.filter(|seen| is_newest && !seen.running && seen.restarts >= RESTARTS_MAX)?;
     Some(turn.fail(&reason::crash_loop(&member.slot, &seen.detail)))
 }
 

@@ -41,7 +41,7 @@ pub const SCENARIOS: &[Scenario] = &[
 
 const SOON: Duration = Duration::from_secs(30);
 const SERVICES: &str = r"  edge: { kind: gateway, replicas: 3, drain: { delay: 0s, timeout: 1s } }
-  worker: { kind: app, build: ., stop: { timeout: 1s } }
+  worker: { kind: app, build: ., user: image, stop: { timeout: 1s } }
   site:
     kind: app
     build: .
@@ -139,10 +139,18 @@ fn run(platform: &Platform) -> Result<Value> {
         ensure!(found == [(Some(true), Some("abc123")), (Some(false), None)], "{history:?}");
         Ok(())
     })?;
-    step("a missing program does not use up the deadline", || {
-        project.edit("v-three", r#"["/no-such-program"]"#)?;
-        project.expect(admin, "deploy --timeout 1m", 4, "the previous version is serving")?;
-        ["site", "worker"].iter().try_for_each(|app| project.runs(app, "v-two"))
+    step("a version that cannot start does not use up the deadline", || {
+        let unknown_user = format!("{SERVE}\nUSER no-such-user");
+        for (command, cause) in [
+            (r#"["/no-such-program"]"#, "no-such-program"),
+            ("[]", "no default command"),
+            (&unknown_user, "no-such-user"),
+        ] {
+            project.edit("v-three", command)?;
+            project.expect(admin, "deploy --timeout 1m", 4, cause)?;
+            ["site", "worker"].iter().try_for_each(|app| project.runs(app, "v-two"))?;
+        }
+        Ok(())
     })?;
     step("a deployer", || deployer(&project))?;
     for service in ["site", "worker", "edge"] {

@@ -15,7 +15,7 @@ muster_model::reasons! {
     "update-rejected" fn rejected(error: &Reason) [UpdateRejected] =>
         "{error}; the update resumes automatically once this is fixed";
     "update-deferred" fn deferred(first: &Name; cause) => "deferred until {first} is updated: {cause}";
-    "deploy-crash-loop" fn crash_loop(member: &Slot, detail: &str) => "the new {member} keeps exiting: {detail}";
+    "deploy-crash-loop" fn crash_loop(member: &Slot, detail: &str) => "the new {member} keeps failing: {detail}";
     "deploy-awaits-migration" fn awaiting_migration(job: &Name) => "waiting for the migration {job}";
     "update-rolling-back" fn rolling_back(error: &Reason) => "{error}; rolling back";
 
