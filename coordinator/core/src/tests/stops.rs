@@ -165,3 +165,19 @@ fn a_member_is_kept_while_an_earlier_container_serves_and_its_successor_cannot_b
     let fact = fact(&world);
     assert!(fact.kept && fact.seen.is_none() && !fact.missing);
 }
+
+#[test]
+fn an_update_shows_why_a_container_cannot_be_created() {
+    let app = |image: &str| spec(serde_json::json!({ SERVICE: { "kind": "app", "image": image } }));
+    let mut world = World::new(1);
+    world.apply_spec(&app("demo/web:1"));
+    world.run_until("ready", |state| state.members.len() == 1 && all_ready(state));
+    world.apply_spec(&app("demo/web:2"));
+    world.run_until("re-creating", |state| state.operations.values().any(|op| op.awaited_member().is_some()));
+    let counter = publish(&mut world);
+    let why = Refusal::Setup { problem: "no such user".to_owned() };
+    report(&mut world, counter, ContainerState::Refused { why });
+    world.lead();
+    let update = world.state.operations.values().next_back().unwrap();
+    assert!(format!("{:?}", update.status).contains("no such user"), "{update:?}");
+}

@@ -605,7 +605,7 @@ fn mark(turn: &Turn<'_>, member: MemberId, good_since: Option<Timestamp>, status
 fn waits_for(state: &State, title: &str, row: &MemberFacts) -> Reason {
     // A failing container can be of another revision, or be absent between two attempts.
     let last = state.members.get(&row.member).and_then(|member| member.observed.as_ref());
-    let failing = last.filter(|seen| !seen.ready && seen.failure.is_some());
+    let failing = last.filter(|seen| row.missing || !seen.ready && seen.failure.is_some());
     let what = match row.seen.as_ref().or(failing) {
         _ if !row.host_up && row.scheduling == Scheduling::Maintenance => host_in_maintenance(),
         _ if !row.host_up => host_down(),
