@@ -177,6 +177,7 @@ def a_drill_is_watched(page):
     page.type("b" + Keys.ENTER)
     page.shows("#state", "running")
     page.shows("main", "acknowledged writes lost")
+    assert page.text("#outage .phases"), page.text("#outage")
     page.inspect("drill")
     for name, text in (("recovery", "RTO of recent runs"), ("operations", "switchover"), ("timeline", "audit ")):
         page.go(f"/{name}", "main", text)

@@ -89,6 +89,6 @@ pub struct DrillResult {
     pub limit: Option<Millis>,
     /// The lost writes or failed requests, in words.
     pub losses: String,
-    /// The phases of the outage.
+    /// The phases of the outage, or the outage as one part if it has none.
     pub phases: Vec<(&'static str, Millis)>,
 }

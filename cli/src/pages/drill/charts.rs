@@ -60,12 +60,6 @@ fn tick_label(ms: f64) -> String {
     }
 }
 
-/// The phases of an outage, or the outage as one part if it has none.
-fn parts(measured: &Measured) -> Vec<(&'static str, Millis)> {
-    let phases = measured.phases();
-    if phases.is_empty() { measured.rto_ms.map(|rto| ("outage", rto)).into_iter().collect() } else { phases }
-}
-
 /// The parts as consecutive ranges of a scale, starting at the value `from`.
 fn stack(parts: &[(&'static str, Millis)], mut from: f64, scale: Scale) -> Vec<Value> {
     let range = |(name, span): &(&str, Millis)| {
@@ -79,7 +73,7 @@ fn stack(parts: &[(&'static str, Millis)], mut from: f64, scale: Scale) -> Vec<V
 
 /// A service's outage as percentages of `full`.
 pub fn bar(measured: &Measured, full: Millis) -> Vec<Value> {
-    stack(&parts(measured), 0.0, Scale { from: 0.0, to: full.0 as f64, start: 0.0, end: 100.0 })
+    stack(&measured.parts(), 0.0, Scale { from: 0.0, to: full.0 as f64, start: 0.0, end: 100.0 })
 }
 
 /// Latency on a logarithmic scale over the time since the fault, in front of the outage.
@@ -109,7 +103,7 @@ pub fn latency(report: &DrillReport) -> Option<Value> {
         (0..=10).map(|tick| ((from / every).ceil() + f64::from(tick)) * every).filter(|ms| *ms <= x.to);
     let levels = (0..=decades as i32).map(|power| (f64::from(power), 10_f64.powi(power)));
     let failed = series.failed.iter().filter(|index| **index < values.len()).take(STEPS_MAX);
-    let outage = report.main.outage().map(|gap| stack(&parts(&report.main), since(gap.from_ms), x));
+    let outage = report.main.outage().map(|gap| stack(&report.main.parts(), since(gap.from_ms), x));
     Some(json!({
         "line": line,
         "step": Millis(series.step_ms).to_string(),
@@ -144,7 +138,7 @@ pub fn trend(report: &DrillReport, all: &[DrillReport]) -> Option<Value> {
             "middle": middle,
             "left": round(middle - width / 2.0),
             "top": y.at(rto.0 as f64),
-            "parts": stack(&parts(&run.main), 0.0, y),
+            "parts": stack(&run.main.parts(), 0.0, y),
             "run": run.run,
             "rto": rto.to_string(),
             "started": run.started.map(utc),

@@ -157,7 +157,7 @@ impl DrillReport {
             rto: self.measured_rto(),
             limit: self.thresholds.rto_ms,
             losses: self.main.losses(),
-            phases: self.main.phases(),
+            phases: self.measured_rto().map(|_| self.main.parts()).unwrap_or_default(),
         }
     }
 
@@ -257,6 +257,12 @@ impl Measured {
     /// The phases that apply, in order.
     pub fn phases(&self) -> Vec<(&'static str, Millis)> {
         self.all_phases().into_iter().filter_map(|(name, span)| Some((name, span?))).collect()
+    }
+
+    /// The phases, or the outage as one part if it has none.
+    pub fn parts(&self) -> Vec<(&'static str, Millis)> {
+        let phases = self.phases();
+        if phases.is_empty() { self.rto_ms.map(|rto| ("outage", rto)).into_iter().collect() } else { phases }
     }
 
     /// `detection 2.5s, reconnection 400ms`

@@ -110,7 +110,9 @@ fn details(page: &Page<'_>, operation: &OperationView, result: Option<&DrillResu
         section #steps {
             h2 { "Steps" }
             ol.events { @for (at, line) in &operation.log { li { time { (clock(*at)) } span { (prose(line)) } } } }
-            p.loading[operation.state == OperationState::Running] { (prose(&operation.step)) }
+            @if operation.ended.is_none() || operation.log.last().is_none_or(|(_, line)| *line != operation.step) {
+                p.loading[operation.state == OperationState::Running] { (prose(&operation.step)) }
+            }
         }
     }
 }
