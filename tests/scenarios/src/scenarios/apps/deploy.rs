@@ -141,13 +141,13 @@ fn run(platform: &Platform) -> Result<Value> {
     })?;
     step("a version that cannot start does not use up the deadline", || {
         let unknown_user = format!("{SERVE}\nUSER no-such-user");
-        for (command, cause) in [
-            (r#"["/no-such-program"]"#, "no-such-program"),
-            ("[]", "no default command"),
-            (&unknown_user, "no-such-user"),
+        for (apps, command, output) in [
+            ("site worker", r#"["/no-such-program"]"#, "the previous version is serving"),
+            ("site", "[]", "no default command"),
+            ("worker", &unknown_user, "no-such-user"),
         ] {
             project.edit("v-three", command)?;
-            project.expect(admin, "deploy --timeout 1m", 4, cause)?;
+            project.expect(admin, &format!("deploy {apps} --timeout 1m"), 4, output)?;
             ["site", "worker"].iter().try_for_each(|app| project.runs(app, "v-two"))?;
         }
         Ok(())
