@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -24,6 +25,8 @@ use crate::wan::{Wan, delete_namespace};
 
 const LOAD: Duration = Duration::from_secs(600);
 const GONE: Duration = Duration::from_secs(20);
+/// The cgroup of the operator's machine. No host can have this name: it has a dot.
+const WORKSTATION: &str = "operator.workstation";
 
 /// One testbed. Dropping it changes nothing: hosts outlive the program that started them.
 pub struct Testbed {
@@ -119,6 +122,16 @@ impl Testbed {
     /// How the operator logs in to empty hosts.
     pub fn ssh(&self) -> Ssh {
         Ssh::new(&self.config)
+    }
+
+    /// A command with the CPU share of one host, for a client that needs much CPU and would have its own machine.
+    /// Any other client shares a seventeenth of the CPU with its shell session while the hosts are busy.
+    pub fn on_workstation(&self, program: &str) -> Result<Command> {
+        let cgroups = Cgroups::detect()?;
+        cgroups.make(&self.config.cgroup(), WORKSTATION, None)?;
+        let mut command = cgroups.inside(&self.config.cgroup(), WORKSTATION);
+        command.arg(program);
+        Ok(command)
     }
 
     /// Starts a registry on a port of `machine_address`, open or with one user and password.

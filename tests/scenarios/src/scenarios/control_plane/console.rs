@@ -1,7 +1,7 @@
 //! The web console in Chromium, and notifications, while hosts lose power. tests/console/scenario.py has the steps.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
@@ -48,7 +48,9 @@ fn run(platform: &Platform) -> Result<Value> {
         commands::verify(platform, "db")
     })?;
     let (config, cli) = (platform.testbed.config(), platform.cli.command(&[]));
-    let output = Command::new("/usr/bin/python3")
+    let output = platform
+        .testbed
+        .on_workstation("/usr/bin/python3")?
         .arg("-B")
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../console/scenario.py"))
         .arg(&config.bin_dir)
