@@ -34,11 +34,12 @@ pub struct Endpoints(BTreeMap<String, SocketAddr>);
 pub async fn ensure(mesh: &Mesh, key_file: &Path, written: &mut Endpoints) -> Result<String, CommandError> {
     let device = Device::read().await?;
     let private = read_key(key_file).await?;
-    if !device.has_key(&private) {
-        key::set(DEVICE, &private).await?;
-    }
+    // The port comes first. Once gotatun 0.10.2 has a key, a new port restarts its tasks, and a race there can make it exit.
     if device.port != mesh.port {
         run("wg", &["set", DEVICE, "listen-port", &mesh.port.to_string()], "").await?;
+    }
+    if !device.has_key(&private) {
+        key::set(DEVICE, &private).await?;
     }
     for change in device.changes(&mesh.peers, written, now()) {
         let mut args = vec!["set", DEVICE];
