@@ -143,6 +143,7 @@ fn run(platform: &Platform) -> Result<Value> {
         let unknown_user = format!("{SERVE}\nUSER no-such-user");
         for (apps, command, output) in [
             ("site worker", r#"["/no-such-program"]"#, "the previous version is serving"),
+            ("site", r#"["/missing-program"]"#, "missing-program"),
             ("site", "[]", "no default command"),
             ("worker", &unknown_user, "no-such-user"),
         ] {
