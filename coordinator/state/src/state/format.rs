@@ -16,6 +16,7 @@ pub const HISTORY: &[(u32, &str)] = &[
         "outages, file revisions, served revisions, lineage origins, backup warnings, setup ledgers, corrections, \
          impaired hosts, volume copies, entry points, deploys, deployers, revision history, notifications",
     ),
+    (FORMAT_5, "failover limits, waits after an outage, successors of copies, writes left behind"),
 ];
 
 /// The format that `Init` sets in every version. A new platform raises it in its next entry. In an upgrade, the leader raises it
@@ -27,6 +28,8 @@ pub const PINS_FORMAT: u32 = 3;
 pub const REASONS_FORMAT: u32 = 3;
 /// The format of 0.3.0.
 pub const FORMAT_4: u32 = 4;
+/// The format of 0.4.0.
+pub const FORMAT_5: u32 = 5;
 
 /// The newest format that this version reads and writes.
 pub const STATE_FORMAT: u32 = HISTORY[HISTORY.len() - 1].0;
