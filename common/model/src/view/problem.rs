@@ -67,6 +67,14 @@ pub enum ProblemType {
     Certificate,
     /// The provider of an entry point is failing.
     EntryPoint,
+    /// A standby took over without the latest writes, which are in kept data.
+    WritesLeftBehind,
+    /// A process was killed at its container's memory limit.
+    OutOfMemory,
+    /// A condition of a database that leads to an outage if it lasts.
+    EngineWarning,
+    /// A repair that would discard acknowledged writes waits for the host that has them.
+    RepairDeferred,
     /// A type that only a newer version knows.
     #[serde(other)]
     Other,
