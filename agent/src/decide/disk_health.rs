@@ -5,30 +5,51 @@ use muster_model::time::Millis;
 
 /// The time in which a test write must complete, and the interval of the observations.
 pub const STEP: Millis = Millis::seconds(1);
-/// A device that writes this many bytes in a step is busy, and the step counts for a tenth.
-const BUSY_BYTES: u64 = 2 << 20;
+/// A device that completes this much in a step is busy, and the step counts for a tenth.
+const BUSY: Work = Work { requests: 10, bytes: 2 << 20 };
 /// Heartbeats report a fault from this duration on, and operators see it from the second one on.
 const REPORTED_AFTER: Millis = Millis::seconds(2);
 const SHOWN_AFTER: Millis = Millis::seconds(5);
+
+/// The reads and writes that a device has completed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Work {
+    /// Their number.
+    pub requests: u64,
+    /// Their size.
+    pub bytes: u64,
+}
 
 /// The default is a disk without a fault. Only observed steps count, so a pause of the whole host does not.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DiskHealth {
     lasted: Millis,
     error: Option<String>,
+    /// The number of steps for which the present write has waited, and those in which the device was busy.
+    steps: (u32, u32),
 }
 
 impl DiskHealth {
-    /// Records a step in which the test write did not complete, while the device wrote this much.
-    pub fn waited(&mut self, device_bytes: u64) {
-        self.lasted.0 += if device_bytes < BUSY_BYTES { STEP.0 } else { STEP.0 / 10 };
+    /// Records a step in which the test write did not complete. A device without statistics may have been busy.
+    pub fn waited(&mut self, work: Option<Work>) {
+        let is_busy = work.is_none_or(|work| work.requests >= BUSY.requests || work.bytes >= BUSY.bytes);
+        self.lasted.0 += if is_busy { STEP.0 / 10 } else { STEP.0 };
+        self.steps = (self.steps.0 + 1, self.steps.1 + u32::from(is_busy));
         self.error = None;
+    }
+
+    /// Records that the test write completed. That ends a fault, unless the write was slow on a device that was mostly idle.
+    pub fn completed(&mut self) {
+        let (all, busy) = std::mem::take(&mut self.steps);
+        if 2 * busy >= all {
+            *self = Self::default();
+        }
     }
 
     /// Records a step in which the test write failed.
     pub fn failed(&mut self, error: String) {
         self.lasted.0 += STEP.0;
-        self.error = Some(error);
+        (self.error, self.steps) = (Some(error), (0, 0));
     }
 
     /// The fault, and its duration.
@@ -52,15 +73,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_device_that_completes_other_writes_is_busy_rather_than_stalled() {
-        let (mut busy, mut stalled) = (DiskHealth::default(), DiskHealth::default());
-        for _ in 0..15 {
-            busy.waited(50 << 20);
-            stalled.waited(4_096);
-        }
-        assert_eq!(busy.fault(), None);
-        assert_eq!(stalled.fault(), Some((Impairment::DiskStalled, Millis::seconds(15))));
-        stalled.failed("Read-only file system".to_owned());
-        assert_eq!(stalled.condition().unwrap().code, "disk-failing");
+    fn a_device_that_completes_other_requests_is_busy_rather_than_stalled() {
+        let work = |requests, bytes| Some(Work { requests, bytes });
+        // Each test write takes three seconds, for ten minutes.
+        let fault = |work| {
+            let mut health = DiskHealth::default();
+            for _ in 0..200 {
+                (0..3).for_each(|_| health.waited(work));
+                health.completed();
+            }
+            health.fault()
+        };
+        assert_eq!(fault(work(5, 50 << 20)), None, "large writes");
+        assert_eq!(fault(work(100, 800 << 10)), None, "a quota that random reads use up");
+        assert_eq!(fault(None), None, "no statistics");
+        assert_eq!(fault(work(1, 4_096)), Some((Impairment::DiskStalled, Millis::seconds(600))));
+    }
+
+    #[test]
+    fn a_write_that_never_completes_is_a_stall_beside_any_load() {
+        let mut health = DiskHealth::default();
+        (0..80).for_each(|_| health.waited(Some(BUSY)));
+        assert_eq!(health.fault(), Some((Impairment::DiskStalled, Millis::seconds(8))));
+        health.failed("Read-only file system".to_owned());
+        assert_eq!(health.condition().unwrap().code, "disk-failing");
+        health.completed();
+        assert_eq!(health.fault(), None);
     }
 }

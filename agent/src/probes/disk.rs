@@ -1,6 +1,7 @@
 //! Writes to the disk every second, and publishes the result for the heartbeats.
 
 use std::convert::Infallible;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +10,9 @@ use muster_runtime::simulated;
 use muster_runtime::tasks::TaskGroup;
 use tokio::time::{sleep, timeout};
 
-use crate::decide::disk_health::{self, DiskHealth};
+use crate::decide::disk_health::{self, DiskHealth, Work};
 use crate::shared::Shared;
-use crate::storage::write_check::{self, Device};
+use crate::storage::{devices, write_check};
 
 const STEP: Duration = Duration::from_millis(disk_health::STEP.0);
 
@@ -20,30 +21,36 @@ const STEP: Duration = Duration::from_millis(disk_health::STEP.0);
 /// # Errors
 /// Never.
 pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible> {
-    let (device, token) = (Device::of(shared.state_dir()), group.token());
-    while token.run_until_cancelled(check(&shared, device.as_ref())).await.is_some() {}
+    let (devices, token) = (devices::of(shared.state_dir()), group.token());
+    while token.run_until_cancelled(check(&shared, &devices)).await.is_some() {}
     Ok(())
 }
 
 /// A write to a stalled disk cannot be cancelled, so only one is in progress at a time.
-async fn check(shared: &Shared, device: Option<&Device>) {
-    let written = || device.and_then(Device::written).unwrap_or_default();
-    let (root, mut before, mut is_prompt) = (shared.state_dir().to_owned(), written(), true);
+async fn check(shared: &Shared, devices: &[PathBuf]) {
+    let (root, mut before, mut is_prompt) =
+        (shared.state_dir().to_owned(), devices::completed(devices), true);
     let mut write = pin!(simulated::blocking(move || write_check::write(&root)));
     loop {
         match timeout(STEP, &mut write).await {
             Err(_) => {
-                let now = written();
-                record(shared, |health| health.waited(now.saturating_sub(before)));
+                let now = devices::completed(devices);
+                let work = before.zip(now).map(|(before, now)| Work {
+                    requests: now.0.saturating_sub(before.0),
+                    bytes: now.1.saturating_sub(before.1),
+                });
+                record(shared, |health| health.waited(work));
                 (before, is_prompt) = (now, false);
                 continue;
             }
             Ok(Ok(Err(error))) => record(shared, |health| health.failed(error.to_string())),
-            Ok(_) if is_prompt => record(shared, |health| *health = DiskHealth::default()),
-            // The next write shows at once whether the stall is over, or the disk is merely very slow.
-            Ok(_) => return,
+            Ok(_) => record(shared, DiskHealth::completed),
         }
-        return sleep(STEP).await;
+        // After a slow write, the next one shows at once whether the stall is over.
+        if is_prompt {
+            sleep(STEP).await;
+        }
+        return;
     }
 }
 

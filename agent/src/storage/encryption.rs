@@ -5,19 +5,12 @@ use std::path::{Path, PathBuf};
 
 use muster_model::observed::Encryption;
 
+use super::devices::{self, entries, read};
+
 /// The prefixes that cryptsetup gives the UUIDs of devices that encrypt. Its verity and integrity devices do not.
 const ENCRYPTING: [&str; 5] = ["CRYPT-LUKS", "CRYPT-PLAIN", "CRYPT-TCRYPT", "CRYPT-BITLK", "CRYPT-LOOPAES"];
 /// The most layers of block devices that are followed.
 const DEPTH_MAX: usize = 16;
-
-/// One line of `/proc/self/mountinfo`.
-struct Mount<'a> {
-    /// `MAJOR:MINOR`.
-    device: &'a str,
-    point: PathBuf,
-    file_system: &'a str,
-    source: &'a str,
-}
 
 /// The encryption of the members' data below the agent's state directory, which need not exist yet.
 #[must_use]
@@ -30,35 +23,8 @@ pub fn of_state_dir(state: &Path) -> Encryption {
 }
 
 fn of_directory(sys: &Path, mountinfo: &str, directory: &Path) -> Encryption {
-    // Of several mounts on one point the last is visible, and `max_by_key` returns the last.
-    let above = mountinfo.lines().filter_map(parse).filter(|mount| directory.starts_with(&mount.point));
-    match above.max_by_key(|mount| mount.point.components().count()) {
-        None => Encryption::Unknown,
-        Some(mount) if mount.file_system == "btrfs" => of_btrfs(sys, mount.source),
-        // ZFS, NFS and overlayfs have no entry there.
-        Some(mount) => of_device(&sys.join("dev/block").join(mount.device), 0),
-    }
-}
-
-fn parse(line: &str) -> Option<Mount<'_>> {
-    let (head, tail) = line.split_once(" - ")?;
-    let (mut head, mut tail) = (head.split(' '), tail.split(' '));
-    let device = head.nth(2)?;
-    let point = head.nth(1)?.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
-    Some(Mount { device, point: point.into(), file_system: tail.next()?, source: tail.next()? })
-}
-
-/// The mount table names only one device of a btrfs file system; sysfs lists all.
-fn of_btrfs(sys: &Path, source: &str) -> Encryption {
-    let name = Path::new(source).file_name().unwrap_or_default();
-    let is_source = |device: &PathBuf| {
-        device.file_name() == Some(name)
-            || read(&device.join("dm/name")).is_some_and(|it| name == it.as_str())
-    };
-    let mut file_systems = entries(&sys.join("fs/btrfs")).into_iter().map(|it| entries(&it.join("devices")));
-    file_systems
-        .find(|devices| devices.iter().any(is_source))
-        .map_or(Encryption::Unknown, |it| of_all(&it, 0))
+    let found = devices::of_directory(sys, mountinfo, directory);
+    if found.is_empty() { Encryption::Unknown } else { of_all(&found, 0) }
 }
 
 fn of_device(link: &Path, depth: usize) -> Encryption {
@@ -86,14 +52,6 @@ fn of_all(devices: &[PathBuf], depth: usize) -> Encryption {
     let found: Vec<Encryption> = devices.iter().map(|device| of_device(device, depth)).collect();
     let weakest = [Encryption::NotEncrypted, Encryption::Unknown].into_iter().find(|it| found.contains(it));
     weakest.unwrap_or(Encryption::Encrypted)
-}
-
-fn entries(directory: &Path) -> Vec<PathBuf> {
-    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
-}
-
-fn read(file: &Path) -> Option<String> {
-    fs::read_to_string(file).ok().map(|text| text.trim_end().to_owned())
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Members' data directories and files, and the disk that holds them.
 
 pub mod copy;
+pub mod devices;
 pub mod disk;
 pub mod encryption;
 pub mod files;
