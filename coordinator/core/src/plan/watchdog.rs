@@ -19,7 +19,9 @@ pub fn of(state: &State, member: &Member) -> Option<Watchdog> {
         hung.after_ms = hung.after_ms.max(state.spec()?.detection.down_after().0);
     }
     // Only for a member that is not ready, so that a failover changes few plans.
-    if !is_ready(member) && kind.uses(&service.spec).iter().any(|used| is_down(state, used)) {
+    if !is_ready(member)
+        && (waits_for_peer(state, member) || kind.uses(&service.spec).iter().any(|used| is_down(state, used)))
+    {
         watchdog.unready = None;
     }
     Some(watchdog)
@@ -27,6 +29,15 @@ pub fn of(state: &State, member: &Member) -> Option<Watchdog> {
 
 fn is_ready(member: &Member) -> bool {
     member.observed.as_ref().is_some_and(|seen| seen.ready)
+}
+
+/// Members that all fail share a cause, such as a lock in their database. One is restarted, and the others only if that helps.
+fn waits_for_peer(state: &State, member: &Member) -> bool {
+    let members = state.members_of(&member.slot.service);
+    let mut running = members.values().map(|(_, row)| *row).filter(|row| row.last_start.is_some());
+    let is_reachable = |row: &&Member| state.hosts.get(&row.host).is_some_and(|host| host.works());
+    !members.values().any(|(_, row)| is_ready(row))
+        && running.find(is_reachable).is_some_and(|first| first.slot != member.slot)
 }
 
 fn is_down(state: &State, service: &Name) -> bool {
