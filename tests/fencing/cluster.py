@@ -162,6 +162,10 @@ class Cluster(Lab):
             return base64.b64decode(found.get("value", "")).decode(), int(found["mod_revision"])
         return None, 0
 
+    def delete_leader_key(self) -> None:
+        """Stands in for the expiry of its lease."""
+        http(f"http://{self.etcd}/v3/kv/deleterange", {"key": self._range("leader")["kvs"][0]["key"]})
+
     def cut_peers(self) -> None:
         """Cuts replication and Patroni's API in both directions, but neither member from etcd."""
         for member in (self.leader, self.standby):

@@ -9,10 +9,6 @@ INSERT = "INSERT INTO ledger VALUES ('alone')"
 
 
 class Extended(Cluster):
-    def delete_leader_key(self) -> None:
-        """Stands in for the expiry of its lease."""
-        http(f"http://{self.etcd}/v3/kv/deleterange", {"key": self._range("leader")["kvs"][0]["key"]})
-
     def has_standby(self) -> bool:
         return f'"{self.standby.name}"' in str(self.key("sync")[0])
 

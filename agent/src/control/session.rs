@@ -382,7 +382,7 @@ impl Speaker {
         let state = self.shared.state();
         let loss_percent =
             state.packet_loss.iter().map(|(host, percent)| (host.to_string(), *percent)).collect();
-        let disk = state.disk.fault();
+        let (disk, awaited) = (state.disk.fault(), state.awaited.iter().map(ToString::to_string).collect());
         drop(state);
         from_agent::Message::Beat(Beat {
             sequence,
@@ -391,6 +391,7 @@ impl Speaker {
             ca: self.link.tls.credentials().map(|own| own.ca().to_owned()).unwrap_or_default(),
             silent_ms,
             loss_percent,
+            awaited,
             disk_fault_ms: disk.map_or(0, |(_, lasted)| lasted.0),
             disk_failing: disk.is_some_and(|(cause, _)| cause == Impairment::DiskFailing),
         })

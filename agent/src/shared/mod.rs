@@ -129,8 +129,10 @@ pub struct State {
     pub facts: HostFacts,
     /// The way to the other hosts, as measured last.
     pub links: Option<Links>,
-    /// The lasting packet loss to other hosts, in percent.
+    /// The links that are not known to be clean, with their lasting packet loss in percent.
     pub packet_loss: BTreeMap<HostId, u32>,
+    /// The hosts that have not responded since a recent outage of this one.
+    pub awaited: BTreeSet<HostId>,
     /// The result of the test writes.
     pub disk: DiskHealth,
     /// This host's part in the copies of volumes.
@@ -286,6 +288,7 @@ impl Shared {
             facts: HostFacts::default(),
             links: None,
             packet_loss: BTreeMap::new(),
+            awaited: BTreeSet::new(),
             disk: DiskHealth::default(),
             copies: CopyReports::default(),
             frozen_until: BTreeMap::new(),

@@ -265,6 +265,7 @@ impl World {
                 kept: false,
                 shut_out: None,
                 fenced: false,
+                awaited_until: None,
                 started: true,
                 revision: Revision(1),
                 current: true,

@@ -80,10 +80,11 @@ If a host does not return or a service does not recover, no further host is rebo
         /// The host's name or id
         host: Name,
     },
-    /// End the mass-failure hold, so that the members of lost hosts are replaced
+    /// End the holds on automatic repairs, so that the members of lost hosts are replaced
     ///
-    /// When more than a third of all hosts go down within a minute, nothing is retired or replaced: a network failure is
-    /// more likely than so many losses. Run this only if the hosts will not return.
+    /// When more than a third of all hosts go down within a minute, nothing is retired or replaced. After a full outage, a
+    /// failover that would lose writes waits five minutes for their host. Run this only if the hosts will not return. It also
+    /// resets the limit on repeated failovers.
     #[command(name = "release-hold", alias = "release-brake")]
     ReleaseBrake,
     /// End a cordon, drain or maintenance

@@ -278,11 +278,10 @@ async fn release_brake(app: &App) -> Result<Exit> {
     let down = status.hosts.iter().filter(|host| host.liveness == Liveness::Down);
     let down: Vec<&str> = down.map(|host| host.name.as_str()).collect();
     let question = format!(
-        "Release the mass-failure hold? The members on {} are replaced on other hosts. Confirm only if these \
+        "Release the hold? The members on {} are replaced on other hosts, without the writes that only they have. Confirm only if these \
          hosts are powered off: an unreachable host may still be running its members.",
         down.join(", ")
     );
-    // With all hosts there it is refused anyway, with the reason.
     if !down.is_empty() {
         app.agree(Care::Disruptive, &question)?;
     }
@@ -292,7 +291,7 @@ async fn release_brake(app: &App) -> Result<Exit> {
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "index": changed.index, "down": down }))?;
     } else {
-        app.console.say("released the mass-failure hold; `muster op ls` shows the replacements")?;
+        app.console.say("released the hold; `muster op ls` shows the replacements")?;
     }
     Ok(Exit::Ok)
 }

@@ -336,6 +336,7 @@ pub fn member(slot: u32, role: &str, ready: bool) -> MemberFacts {
         kept: false,
         shut_out: None,
         fenced: false,
+        awaited_until: None,
     }
 }
 

@@ -174,7 +174,7 @@ fn is_at_rest(state: &State) -> bool {
 /// Whether clients wait for this step of a failover.
 fn is_urgent(command: &Command) -> bool {
     let is_urgent = |act: &Act| match act {
-        Act::Fence { .. } | Act::Entry(_) | Act::UseCopy { .. } => true,
+        Act::Fence { .. } | Act::Entry(_) | Act::UseCopy { .. } | Act::UseOriginal { .. } => true,
         Act::Copy { copy: Some(copy), .. } => copy.stage == CopyStage::Fencing,
         _ => false,
     };

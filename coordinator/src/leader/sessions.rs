@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use muster_core::observe::impairment::Vitals;
+use muster_core::observe::symptom::Vitals;
 use muster_model::ids::{BootId, Generation, HostId};
 use muster_model::observed::{Condition, Impairment, Report};
 use muster_model::time::Millis;
@@ -282,6 +282,12 @@ impl Sessions {
         let vitals = Vitals {
             disk: (beat.disk_fault_ms > 0).then_some((cause, Millis(beat.disk_fault_ms))),
             loss_percent: beat.loss_percent.iter().take(SILENT_MAX).filter_map(read).collect(),
+            awaited: beat
+                .awaited
+                .iter()
+                .take(SILENT_MAX)
+                .filter_map(|id| HostId::new(id.as_str()).ok())
+                .collect(),
         };
         self.with(host, number, |session| session.vitals = vitals);
     }

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::echo::Echo;
+use crate::decide::outage::Outage;
 use crate::decide::packet_loss::PacketLoss;
 use crate::decide::silence::{Requests, Silences};
 use crate::network::{balancer, dead};
@@ -94,7 +95,7 @@ async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Erro
     let (mut requests, mut peers) = (Requests::default(), addresses(shared));
     let mut due = Instant::now();
     let mut all_due = due;
-    let mut loss = PacketLoss::default();
+    let (mut loss, mut outage) = (PacketLoss::default(), Outage::new(shared.clock.now()));
     loop {
         tokio::select! {
             answer = echo.answer() => match answer {
@@ -103,6 +104,7 @@ async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Erro
                         shared.resets().answer(host, shared.clock.now());
                         requests.answered(host);
                         loss.answered(host);
+                        outage.answered(host, shared.clock.now());
                     }
                 }
                 Err(error) => return error,
@@ -111,9 +113,11 @@ async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Erro
                 let all = due >= all_due;
                 if all {
                     peers = addresses(shared);
-                    requests.retain(&peers.values().cloned().collect());
+                    let hosts = peers.values().cloned().collect();
+                    requests.retain(&hosts);
+                    shared.state().awaited = outage.awaited(&hosts, shared.clock.now());
                     all_due = due + ASK_EVERY;
-                    if let Some(percent) = loss.evaluate(shared.clock.now()) {
+                    if let Some(percent) = loss.evaluate(&hosts, shared.clock.now()) {
                         publish_loss(shared, percent);
                     }
                 }
@@ -139,7 +143,7 @@ async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Erro
 }
 
 fn publish_loss(shared: &Shared, percent: BTreeMap<HostId, u32>) {
-    let condition = (!percent.is_empty()).then(|| Condition {
+    let condition = percent.values().any(|percent| *percent > 0).then(|| Condition {
         code: Impairment::LossyNetwork.code().to_owned(),
         text: "some of its links to other hosts keep losing packets; see `muster net check`".to_owned(),
     });

@@ -28,3 +28,6 @@ pub struct EtcdRelease {
     /// Keys that are written again with the same value, which invalidates every cached revision of them.
     pub rewrite: Vec<String>,
 }
+
+/// After a full outage, a repair that discards acknowledged writes waits this long for the host that has them.
+pub const OUTAGE_WAIT: crate::time::Millis = crate::time::Millis::seconds(300);

@@ -11,13 +11,16 @@ use crate::state::{Host, Member, Phase, Service, State};
 /// The members that gateways send new requests to, by slot.
 ///
 /// These are the members that serve, without those that are being drained. If none is known to serve, they are all that
-/// might, and the gateways' own health checks decide.
+/// might, and the gateways' own health checks decide. A standby is none until it is known to be ready, because its takeover
+/// can be undone until then.
 #[must_use]
 pub fn backends(state: &State, service: &Name) -> Vec<Peer> {
     let takes_part = |member: &Member| matches!(member.phase, Phase::Active | Phase::Outgoing);
     let members = state.members.of(service);
     let mut candidates: Vec<(MemberId, &Member)> = members
-        .filter(|(_, member)| member.started && member.drain.is_none() && takes_part(member))
+        .filter(|(_, member)| {
+            member.started && member.drain.is_none() && member.origin.is_none() && takes_part(member)
+        })
         .collect();
     let preferred: [fn(&State, &Member) -> bool; 2] = [may_receive, host_works];
     if let Some(fits) = preferred.iter().find(|fits| candidates.iter().any(|(_, member)| fits(state, member)))

@@ -180,22 +180,22 @@ pub fn users<'a>(state: &'a State, id: MemberId, owner: &'a Member) -> impl Iter
         .map(|(_, row)| row)
 }
 
-/// The stages of the copies of all volumes that a member mounts.
-fn stages<'a>(state: &'a State, member: &'a Member) -> impl Iterator<Item = CopyStage> {
+/// The copies of all volumes that a member mounts.
+fn mounted<'a>(state: &'a State, member: &'a Member) -> impl Iterator<Item = &'a VolumeCopy> {
     let owners = lenders(member).filter_map(|id| state.members.get(&id)).chain([member]);
-    owners.filter_map(|owner| Some(owner.copy.as_ref()?.stage))
+    owners.filter_map(|owner| owner.copy.as_deref())
 }
 
-/// Whether a member is stopped for the last pass of a move.
+/// Whether a member is stopped for the last pass of a move or a failover.
 #[must_use]
 pub fn is_sealing(state: &State, member: &Member) -> bool {
-    stages(state, member).any(|stage| matches!(stage, CopyStage::Sealing(_)))
+    mounted(state, member).any(|copy| matches!(copy.ordered_stage(), CopyStage::Sealing(_)))
 }
 
 /// Whether the other hosts refuse a member, because a standby replaces the volumes that it mounts.
 #[must_use]
 pub fn is_fenced(state: &State, member: &Member) -> bool {
-    stages(state, member).any(|stage| stage == CopyStage::Fencing)
+    mounted(state, member).any(|copy| copy.stage == CopyStage::Fencing)
 }
 
 /// The active members that would move to this host with their copies.

@@ -5,9 +5,10 @@ use std::net::Ipv4Addr;
 
 use muster_model::ids::{HostId, Name};
 use muster_model::observed::Impairment;
+use muster_model::time::Timestamp;
 
-use super::{fences, kind_of, layout_of, policy_of, service_facts, survivability};
-use crate::state::{FenceStage, Member, State};
+use super::{fences, holds, kind_of, layout_of, policy_of, service_facts, survivability};
+use crate::state::{FenceStage, Impaired, Member, State};
 
 /// Whether a service, or the one that it belongs to, has not set `auto_repair: false`.
 #[must_use]
@@ -15,10 +16,31 @@ pub fn allows_repair(state: &State, name: &Name) -> bool {
     state.services.get(state.root(name)).is_some_and(|service| service.spec.auto_repair != Some(false))
 }
 
+/// Whether a service's failover from this impaired host waits, because it has failed over too often.
+#[must_use]
+pub fn is_held(state: &State, name: &Name, host: &HostId) -> bool {
+    state.hosts.get(host).and_then(|row| row.impaired.as_ref()).is_some_and(|it| it.held.contains(name))
+}
+
+/// The record of a host that is to be out of service. Once it is stored, only its holds can end.
+#[must_use]
+pub fn of(state: &State, host: &HostId, cause: Impairment, now: Timestamp) -> Impaired {
+    let stored = state.hosts.get(host).and_then(|row| row.impaired.clone());
+    let mut impaired = stored.unwrap_or_else(|| Impaired {
+        cause,
+        services: services(state, host),
+        held: state.roles_on(host).into_iter().collect(),
+    });
+    let cause = impaired.cause;
+    impaired
+        .held
+        .retain(|name| holds::failover_limits(state, name, now).iter().any(|(limited, _)| *limited == cause));
+    impaired
+}
+
 /// The clustered services with members on this host that continue without it. For any other, an impaired member is
 /// better than none.
-#[must_use]
-pub fn services(state: &State, host: &HostId) -> Vec<Name> {
+fn services(state: &State, host: &HostId) -> Vec<Name> {
     let here: BTreeSet<&Name> =
         state.members_on(host).map(|(_, row)| state.root(&row.slot.service)).collect();
     let continues = |name: &Name| {
@@ -41,7 +63,7 @@ pub fn services(state: &State, host: &HostId) -> Vec<Name> {
 pub fn fenced_addresses(state: &State) -> Vec<Ipv4Addr> {
     let mut addresses = Vec::new();
     for (host, impaired) in state.hosts.iter().filter_map(|(id, row)| Some((id, row.impaired.as_ref()?))) {
-        for name in &impaired.services {
+        for name in impaired.services.iter().filter(|name| !impaired.held.contains(name)) {
             let (here, others): (Vec<&Member>, Vec<&Member>) =
                 fences::family(state, name).map(|(_, row)| row).partition(|row| row.host == *host);
             let mut peers = others.iter().filter(|row| row.has_data && row.is_planned());

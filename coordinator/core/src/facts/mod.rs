@@ -9,6 +9,7 @@ pub mod entry;
 pub(crate) mod fences;
 pub(crate) mod fencing;
 pub mod growth;
+pub mod holds;
 pub mod impaired;
 pub mod jobs;
 pub mod per_host;
@@ -126,6 +127,12 @@ fn member_facts(state: &State, id: MemberId, member: &Member, now: Timestamp) ->
         had_data: member.has_data,
         lost: host_up && member.has_lost_data(),
         fenced: fences::is_held(state, id, member),
+        awaited_until: holds::awaited_until(state, &member.host).filter(|_| {
+            state
+                .services
+                .get(&member.slot.service)
+                .is_some_and(|it| it.primaries.includes(member.slot.index))
+        }),
         kept: host_up && member.is_kept(),
         shut_out: member
             .shut_out

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use muster_model::ids::{HostId, MemberId};
+use muster_model::ids::{Generation, HostId, MemberId};
 use muster_model::plan::CopyReports;
 
 use crate::state::command::{Act, Command, CommandKind};
@@ -46,4 +46,19 @@ fn change(
         }
     }
     (row.copy.as_ref() != Some(&copy)).then_some(Act::Copy { member, copy: Some(copy), age })
+}
+
+/// Records that an impaired host has stored the plan that orders a last pass.
+pub fn accepted(state: &State, host: &HostId, generation: Generation) -> Option<Command> {
+    let incarnation = state.platform.as_ref()?.incarnation;
+    let acts = state.members_on(host).filter(|(_, row)| row.is_planned()).filter_map(|(member, row)| {
+        let mut copy = row.copy.clone()?;
+        let pass = copy.last_pass.as_mut().filter(|pass| !pass.is_accepted)?;
+        pass.is_accepted = generation > Generation { incarnation, counter: pass.plan_counter };
+        let is_accepted = pass.is_accepted;
+        is_accepted
+            .then(|| (row.slot.service.clone(), vec![Act::Copy { member, copy: Some(copy), age: None }]))
+    });
+    let acts: Vec<_> = acts.collect();
+    (!acts.is_empty()).then(|| Command::internal(CommandKind::Services { seen: state.index, acts }))
 }

@@ -3,18 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use muster_model::ids::{BootId, HostId};
+use muster_model::ids::{BootId, HostId, LogIndex};
 use muster_model::observed::Impairment;
-use muster_model::plan::FENCING;
+use muster_model::plan::{FENCING, PARTIAL_FAILURES_FEATURE};
 use muster_model::spec::Detection;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view;
 
-use super::impairment::{Probation, Symptom, Vitals};
+use super::impairment::Probation;
+use super::soundness::{Evidence, History, Witness};
+use super::symptom::{Symptom, Vitals};
 use crate::facts::{brake, impaired};
 use crate::state::command::{Command, CommandKind};
-use crate::state::format::FORMAT_4;
-use crate::state::{Host, Impaired, Liveness, Member, Silence, State};
+use crate::state::format::{FORMAT_4, FORMAT_5};
+use crate::state::{Host, Liveness, Member, Silence, State};
 
 /// Silence after which a host is shown as *suspect*; nothing moves because of it.
 pub const SUSPECT_AFTER: Millis = Millis(1_500);
@@ -118,6 +120,8 @@ struct Heard {
     boot: Option<BootId>,
     /// Its session is open.
     connected: bool,
+    /// The session ended while heartbeats were still arriving, so the agent was stopped rather than blocked.
+    has_exited: bool,
 }
 
 /// The result of the other hosts' pings to one host.
@@ -136,7 +140,12 @@ pub struct Tracker {
     /// By reporting host: the time of its last report, and the hosts that did not respond to its pings.
     echoes: BTreeMap<HostId, (Timestamp, BTreeMap<HostId, Millis>)>,
     vitals: BTreeMap<HostId, (Timestamp, Vitals)>,
+    history: History,
     probation: Probation,
+    /// The hosts that others await after an outage, each with the start of an earlier wait for it.
+    awaited: BTreeMap<HostId, Option<Timestamp>>,
+    /// The last log entry, and when it was first seen here.
+    entry: (LogIndex, Timestamp),
     began: Timestamp,
 }
 
@@ -144,12 +153,15 @@ impl Tracker {
     /// A new leader has heard nobody: everyone counts as heard just now, and has twice the time unless the other hosts
     /// report it as silent.
     #[must_use]
-    pub const fn new(now: Timestamp) -> Self {
+    pub fn new(now: Timestamp) -> Self {
         Self {
             hosts: BTreeMap::new(),
             echoes: BTreeMap::new(),
             vitals: BTreeMap::new(),
-            probation: Probation::new(),
+            history: History::default(),
+            probation: Probation::default(),
+            awaited: BTreeMap::new(),
+            entry: (LogIndex(0), now),
             began: now,
         }
     }
@@ -160,7 +172,7 @@ impl Tracker {
             heard.boot.as_ref() == Some(boot) && now.since(heard.last) < Detection::Lan.down_after()
         };
         let since = self.hosts.get(host).filter(is_continuous).map_or(now, |heard| heard.since);
-        let heard = Heard { last: now, since, boot: Some(boot.clone()), connected: true };
+        let heard = Heard { last: now, since, boot: Some(boot.clone()), connected: true, has_exited: false };
         self.hosts.insert(host.clone(), heard);
     }
 
@@ -253,10 +265,12 @@ impl Tracker {
     ) -> Option<Symptom> {
         let Some((at, vitals)) = self.vitals.get(id) else {
             let cause = host.impaired.as_ref().map(|it| it.cause).filter(|cause| cause.is_of_disk())?;
-            return Some(Symptom { cause, is_severe: true });
+            return Some(Symptom::of_disk(cause, Symptom::limit(cause, detection), detection));
         };
         let (cause, lasted) = vitals.disk?;
-        Some(Symptom::of_disk(cause, Millis(lasted.0.saturating_add(now.since(*at).0)), detection))
+        let may_be_blocked = self.hosts.get(id).is_some_and(|heard| !heard.has_exited && heard.since <= *at);
+        let unreported = if may_be_blocked { now.since(*at).0 } else { 0 };
+        Some(Symptom::of_disk(cause, Millis(lasted.0.saturating_add(unreported)), detection))
     }
 
     /// What all other hosts observe. A single witness cannot tell which end of its link is at fault.
@@ -274,7 +288,8 @@ impl Tracker {
             let is_steady =
                 |heard: &Heard| now.since(heard.last) < SUSPECT_AFTER && now.since(heard.since) >= MESH_GRACE;
             let is_severe = silence == Silence::Lost && self.hosts.get(id).is_some_and(is_steady);
-            return Some(Symptom { cause: Impairment::MeshUnreachable, is_severe });
+            let spans = witnesses().filter_map(|witness| self.echoes.get(witness)?.1.get(id).copied());
+            return Some(Symptom { cause: Impairment::MeshUnreachable, lasted: spans.min()?, is_severe });
         }
         let loss = |witness| self.vitals.get(witness)?.1.loss_percent.get(id).copied();
         Symptom::of_loss(witnesses().try_fold(u32::MAX, |lowest, witness| Some(lowest.min(loss(witness)?)))?)
@@ -303,11 +318,41 @@ impl Tracker {
             ];
             Some((*id, found.into_iter().flatten().max_by_key(|symptom| symptom.is_severe)?))
         });
-        let symptoms = symptoms.collect();
-        running
-            .iter()
-            .filter_map(|(id, _)| Some((*id, self.probation.verdict(state, id, &symptoms, now)?)))
-            .collect()
+        let witnesses = running.iter().filter_map(|(id, host)| {
+            let (heard, (at, vitals), (_, silent)) =
+                (self.hosts.get(*id)?, self.vitals.get(*id)?, self.echoes.get(*id)?);
+            let is_current = heard.since <= *at && now.since(*at) < SUSPECT_AFTER;
+            let witness = Witness { heard_for: now.since(heard.since), vitals, silent };
+            (is_current && host.facts.supports(PARTIAL_FAILURES_FEATURE)).then_some((*id, witness))
+        });
+        let evidence =
+            Evidence { state, detection, now, symptoms: symptoms.collect(), witnesses: witnesses.collect() };
+        self.history.record(&evidence);
+        let verdict =
+            |(id, _): &(&'a HostId, _)| Some((*id, self.probation.verdict(&evidence, &self.history, id)?));
+        running.iter().filter_map(verdict).collect()
+    }
+
+    /// Whether a wait for this silent host must begin, because it failed in an outage that the others have recovered from.
+    /// One witness does not suffice if there are more: its agent may merely have been restarted.
+    fn starts_wait(&mut self, state: &State, id: &HostId, detection: Detection, now: Timestamp) -> bool {
+        let awaits =
+            |witness: &&HostId| self.vitals.get(*witness).is_some_and(|(_, it)| it.awaited.contains(id));
+        let witnesses = || self.witnesses(state, id, detection, now);
+        let is_awaited = witnesses().filter(awaits).count() >= witnesses().count().clamp(1, 2);
+        let Some(host) = state.hosts.get(id).filter(|_| is_awaited && state.format >= FORMAT_5) else {
+            self.awaited.remove(id);
+            return false;
+        };
+        *self.awaited.entry(id.clone()).or_insert(host.awaited_since) == host.awaited_since
+    }
+
+    /// The present time by the log's clock, which stands still between entries.
+    fn log_time(&mut self, state: &State, now: Timestamp) -> Timestamp {
+        if self.entry.0 != state.index {
+            self.entry = (state.index, now);
+        }
+        state.at.after(now.since(self.entry.1))
     }
 
     /// Hosts whose state is no longer what the coordinators agreed on. A host's silence follows its liveness.
@@ -315,17 +360,17 @@ impl Tracker {
     pub fn transitions(&mut self, state: &State, now: Timestamp) -> Vec<Command> {
         let Some(detection) = state.spec().map(|spec| spec.detection) else { return Vec::new() };
         let (mut commands, mut silences) = (Vec::new(), Vec::new());
-        let impairments = self.impairments(state, detection, now);
+        for heard in self.hosts.values_mut().filter(|heard| !heard.connected) {
+            heard.has_exited |= now.since(heard.last) < Detection::Lan.down_after();
+        }
+        let (impairments, log_time) = (self.impairments(state, detection, now), self.log_time(state, now));
         for (id, host) in &state.hosts {
             let silent =
                 self.is_overdue(id, detection, now) || self.is_lost_unheard(state, id, detection, now);
             let boot = self.hosts.get(id).and_then(|heard| heard.boot.clone()).filter(|_| !silent);
             if let Some(&cause) = impairments.get(id) {
-                if host.impaired.is_none() || boot.is_some() && boot != host.boot {
-                    let impaired = host
-                        .impaired
-                        .clone()
-                        .or_else(|| Some(Impaired { cause, services: impaired::services(state, id) }));
+                let impaired = Some(impaired::of(state, id, cause, log_time));
+                if impaired != host.impaired || boot.is_some() && boot != host.boot {
                     commands.push(Command::internal(CommandKind::HostImpaired {
                         host: id.clone(),
                         impaired,
@@ -342,12 +387,19 @@ impl Tracker {
                 }));
             }
             let is_down = silent || (!host.is_up() && boot.is_none());
-            if is_down
-                && state.pins_images()
+            if !is_down {
+                self.awaited.remove(id);
+            } else if state.pins_images()
                 && let Testimony::Known(silence) = self.testimony(state, id, detection, now)
-                && silence != host.silence
             {
-                silences.push(Command::internal(CommandKind::HostSilence { host: id.clone(), silence }));
+                let after_outage = silence.is_some() && self.starts_wait(state, id, detection, now);
+                if silence != host.silence || after_outage {
+                    silences.push(Command::internal(CommandKind::HostSilence {
+                        host: id.clone(),
+                        silence,
+                        after_outage,
+                    }));
+                }
             }
             let liveness = match (silent, &boot) {
                 (true, _) if host.is_up() => Liveness::Down,

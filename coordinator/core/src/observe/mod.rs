@@ -2,6 +2,8 @@
 
 mod copies;
 mod failures;
-pub mod impairment;
+mod impairment;
 pub mod liveness;
 pub mod reports;
+mod soundness;
+pub mod symptom;

@@ -16,14 +16,17 @@ use crate::state::{Host, Member, Phase, State};
 const FOUND_MAX: usize = 50;
 
 /// What a report changes; empty = nothing. Nothing is said for a host that is unknown, down, or in another boot. Of an
-/// impaired host only the facts count.
+/// impaired host only the facts and the plan's generation count.
 #[must_use]
 pub fn from_report(state: &State, id: &HostId, report: &Report) -> Vec<Command> {
     let present = |host: &&Host| host.is_attended() && host.boot.as_ref() == Some(&report.boot);
     let Some(host) = state.hosts.get(id).filter(present) else { return Vec::new() };
     let mut commands = Vec::new();
     // First, because the other commands would make it stale.
-    commands.extend(super::copies::changes(state, id, &report.copies).filter(|_| host.is_up()));
+    commands.extend(match host.is_up() {
+        true => super::copies::changes(state, id, &report.copies),
+        false => super::copies::accepted(state, id, report.generation),
+    });
     commands.extend(facts(id, host, report));
     if host.is_up() {
         commands.extend(observation(state, id, report));

@@ -29,6 +29,10 @@ pub fn all(state: &State) -> AllCopies<'_> {
         add_lease(state, &mut all, *id, member, copy);
         if member.is_planned() {
             add_transfer(state, &mut all, *id, member, copy);
+            if let Some(previous) = &copy.previous {
+                let order = ReceiveOrder { from: None, images: images::of_copy(state, *id, member) };
+                all.entry(&previous.host).or_default().receive.insert(*id, order);
+            }
         }
     }
     all
@@ -43,7 +47,10 @@ fn add_transfer<'a>(
 ) -> Option<()> {
     let (from, to) = (state.hosts.get(&member.host)?.mesh_address, state.hosts.get(&copy.host)?.mesh_address);
     let schedule = policy_of(state.services.get(&member.slot.service)?).standby.map(|it| it.schedule);
-    all.entry(&member.host).or_default().send.insert(id, SendOrder { to, stage: copy.stage, schedule });
+    all.entry(&member.host)
+        .or_default()
+        .send
+        .insert(id, SendOrder { to, stage: copy.ordered_stage(), schedule });
     let order = ReceiveOrder { from: Some(from), images: images::of_copy(state, id, member) };
     all.entry(&copy.host).or_default().receive.insert(id, order);
     Some(())

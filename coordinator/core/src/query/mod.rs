@@ -18,6 +18,7 @@ mod engine_pins;
 mod engine_review;
 mod entry;
 pub mod explain;
+mod holds;
 pub mod host_access;
 pub mod host_removal;
 pub mod image_review;

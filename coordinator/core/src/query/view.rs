@@ -174,10 +174,10 @@ fn conditions(state: &State, host: &Host) -> Vec<Condition> {
     {
         conditions.retain(|it| it.code != Impairment::LossyNetwork.code());
     }
-    let Some(Impaired { cause, services }) = &host.impaired else { return conditions };
+    let Some(Impaired { cause, services, held }) = &host.impaired else { return conditions };
     let reported = conditions.extract_if(.., |it| it.code == cause.code()).next();
     let what = reported.as_ref().map_or_else(|| cause.text(), |it| &it.text);
-    let names: Vec<&str> = services.iter().map(Name::as_str).collect();
+    let names: Vec<&str> = services.iter().filter(|name| !held.contains(name)).map(Name::as_str).collect();
     let affected =
         if names.is_empty() { String::new() } else { format!(", with its members of {}", names.join(", ")) };
     let text =
@@ -379,6 +379,7 @@ fn condition(
 fn notices(state: &State, local: &Local) -> Vec<String> {
     let mut notices = Vec::new();
     notices.extend(brake(state));
+    notices.extend(super::holds::notices(state, local.now));
     for host in state.hosts.values() {
         let Some(found) = &host.inventory else { continue };
         notices.push(if found.is_empty() {

@@ -46,7 +46,11 @@ impl Loss {
     }
 
     fn report(&mut self, silence: Silence) {
-        self.world.must(CommandKind::HostSilence { host: host_id(self.host), silence: Some(silence) });
+        self.world.must(CommandKind::HostSilence {
+            host: host_id(self.host),
+            silence: Some(silence),
+            after_outage: false,
+        });
     }
 
     fn lead(&mut self) {

@@ -57,7 +57,11 @@ fn point(world: &World) -> EntryPoint<'_> {
 
 fn lose(world: &mut World, host: &HostId) {
     world.down((1..=3).find(|number| host_id(*number) == *host).unwrap());
-    world.must(CommandKind::HostSilence { host: host.clone(), silence: Some(Silence::Lost) });
+    world.must(CommandKind::HostSilence {
+        host: host.clone(),
+        silence: Some(Silence::Lost),
+        after_outage: false,
+    });
     world.run_for(Millis::seconds(10));
 }
 

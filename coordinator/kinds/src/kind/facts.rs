@@ -63,6 +63,9 @@ pub struct MemberFacts {
     pub shut_out: Option<ShutOut>,
     /// It is an old primary that the other hosts refuse until its agent confirms a restart.
     pub fenced: bool,
+    /// It was the primary, and its host has not returned from a full outage. Until this time, no automatic failover may
+    /// discard its writes.
+    pub awaited_until: Option<Timestamp>,
 }
 
 /// A member that is about to be given up.

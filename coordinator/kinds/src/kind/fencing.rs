@@ -63,6 +63,11 @@ pub trait Fencing: Sync {
     /// The failover is left to the engine, for this reason.
     fn may_fence(&self, loss: &HostLoss<'_>, primaries: &[MemberId]) -> Result<(), Reason>;
 
+    /// Whether the fenced failover of this service waits for [`MemberFacts::awaited_until`], because it can lose writes.
+    fn waits_after_outage(&self, _service: &ServiceFacts<'_>) -> bool {
+        false
+    }
+
     /// Whether hosts that have only clients must confirm the fence too.
     fn awaits_clients(&self) -> bool {
         false

@@ -14,6 +14,15 @@ pub const CORRECTION: Correction = Correction {
     parts: &[Part::Command, Part::File(PATH)],
 };
 
+pub const OUTAGE_CORRECTION: Correction = Correction {
+    code: "postgres-outage-wait",
+    summary: "after a full outage, an asynchronous replica waits five minutes for the primary before it is promoted",
+    is_in: |rendered| {
+        rendered.files.iter().any(|file| file.path == PATH && file.content.contains("OUTAGE_WAIT_SECONDS"))
+    },
+    parts: &[Part::File(PATH)],
+};
+
 pub fn add_to(rendered: &mut Rendered) {
     // Patroni and its configuration are the last two words; a shell may precede them.
     let program = rendered.command.len().saturating_sub(2);

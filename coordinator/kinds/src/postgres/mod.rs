@@ -202,7 +202,7 @@ impl Kind for Postgres {
         if defaults_1::lacks_replication_monitor(Settings::of(spec).defaults) {
             &[]
         } else {
-            &[launcher::CORRECTION]
+            &[launcher::CORRECTION, launcher::OUTAGE_CORRECTION]
         }
     }
 

@@ -2,7 +2,7 @@
 //! are permanently lost. Patroni promotes no replica in that case, so an operator must confirm it.
 
 use muster_model::observed::TaskOutcome;
-use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, TaskKind};
+use muster_model::plan::{Act, Ask, Guard, OUTAGE_WAIT, Predicate, Probe, TaskKind};
 use muster_model::reason::Reason;
 use muster_model::time::Millis;
 use muster_state::model::procedure::Procedure;
@@ -10,6 +10,7 @@ use muster_state::state::command::TaskDraft;
 use serde_json::{Value, json};
 
 use super::observe::SYNC_STANDBY;
+use super::settings::Settings;
 use super::{REST_PORT, decide, reason, render};
 use crate::kind::lost_members::Rest;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
@@ -39,17 +40,25 @@ fn survivors<'a>(service: &'a ServiceFacts<'_>) -> Option<Rest<'a>> {
     (service.formed && all_orphaned && decide::leader(service).is_none()).then_some(rest)
 }
 
-/// Due if etcd is available and no member has taken the leader lock within the grace period.
+/// Whether the replicas of an asynchronous service wait for their primary after a full outage (`launcher.py`).
+fn awaits_primary(service: &ServiceFacts<'_>, rest: &Rest<'_>) -> bool {
+    !Settings::of(service.spec).synchronous
+        && rest.gone.iter().any(|member| member.awaited_until.is_some_and(|until| service.now < until))
+}
+
+/// Due if etcd is available and no member has taken the leader lock within the grace period, or will in the next minutes.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     let rest = survivors(service)?;
     let locks = service.children.get(&parts::known_name("etcd"))?;
     let locks = locks.members.iter().filter(|member| parts::is_ready(member)).map(|m| m.seen_since).min()?;
-    (service.now.since(rest.since()?.max(locks)) >= ELECTION_GRACE).then(|| Procedure {
-        name: TAKEOVER.to_owned(),
-        why: format!("{} has no primary", service.name),
-        can_wait: false,
-        arguments: Default::default(),
-    })
+    (awaits_primary(service, &rest) || service.now.since(rest.since()?.max(locks)) >= ELECTION_GRACE).then(
+        || Procedure {
+            name: TAKEOVER.to_owned(),
+            why: format!("{} has no primary", service.name),
+            can_wait: false,
+            arguments: Default::default(),
+        },
+    )
 }
 
 /// Reads each remaining replica's WAL position, requests confirmation, and promotes the most advanced one.
@@ -103,11 +112,17 @@ fn wal_position(member: &MemberFacts, answers: &[(String, TaskOutcome)]) -> Opti
 }
 
 fn question(service: &ServiceFacts<'_>, best: &MemberFacts, rest: &Rest<'_>) -> ProcedureStep {
+    let otherwise = match awaits_primary(service, rest) {
+        true => {
+            format!("; without a confirmation, the replicas wait for up to {OUTAGE_WAIT} after their start")
+        }
+        false => String::new(),
+    };
     ProcedureStep::NeedsOperator {
         reason: reason::confirm_failover(&rest.fate(service.name)),
         remedy: format!(
             "{}, and the service recovers automatically; confirm only if those members are permanently lost: {}/{} on \
-             {} is then promoted, and writes that only they had are lost",
+             {} is then promoted, and writes that only they had are lost{otherwise}",
             rest.way_back(),
             service.name,
             best.slot,

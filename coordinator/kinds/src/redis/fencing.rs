@@ -3,6 +3,7 @@
 
 use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
+use muster_model::plan::OUTAGE_WAIT;
 use muster_model::reason::Reason;
 use muster_model::time::Millis;
 
@@ -35,7 +36,10 @@ impl Fencing for Redis {
             return Err(reason::fence_needs_defaults());
         }
         for old in service.members.iter().filter(|member| primaries.contains(&member.member)) {
-            if service.now.since(old.host_since) >= REPORT_VALID {
+            if old.awaited_until.is_some_and(|until| service.now < until) {
+                return Err(reason::awaited_after_outage(&parts::title(service, old)));
+            }
+            if !has_valid_report(service, old) {
                 return Err(reason::last_report_outdated(&parts::title(service, old)));
             }
             match settings.mode {
@@ -44,6 +48,11 @@ impl Fencing for Redis {
             }
         }
         Ok(())
+    }
+
+    fn waits_after_outage(&self, service: &ServiceFacts<'_>) -> bool {
+        let settings = Settings::of(service.spec);
+        settings.mode == Mode::Cluster || settings.is_automatic()
     }
 
     /// Replication is asynchronous, so only the fence keeps a client from the old primary.
@@ -64,6 +73,13 @@ impl Fencing for Redis {
             Mode::Replicated | Mode::Single => Promotion::Done,
         }
     }
+}
+
+/// The wait after a full outage does not age the report, if the host was already silent when the report was still valid.
+fn has_valid_report(service: &ServiceFacts<'_>, old: &MemberFacts) -> bool {
+    let waited =
+        old.awaited_until.filter(|until| until.since(old.host_since).0 < OUTAGE_WAIT.0 + REPORT_VALID.0);
+    service.now.since(waited.unwrap_or(old.host_since)) < REPORT_VALID
 }
 
 fn is_current_primary(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
@@ -98,5 +114,5 @@ fn check_replicated(loss: &HostLoss<'_>, settings: &Settings, old: &MemberFacts)
 
 /// Whether a fence may still make the question to an operator unnecessary.
 pub fn is_expected(service: &ServiceFacts<'_>, settings: &Settings, old: &MemberFacts) -> bool {
-    settings.is_automatic() && !old.host_up && service.now.since(old.host_since) < REPORT_VALID
+    settings.is_automatic() && !old.host_up && has_valid_report(service, old)
 }

@@ -170,6 +170,8 @@ muster_model::reasons! {
 
 // Why a lost host is not fenced, or its fence does not lead to a promotion.
 muster_model::reasons! {
+    "redis-awaited-after-outage" fn awaited_after_outage(member: &str) =>
+        "{member} has the latest writes, and its host may still return from the outage";
     "redis-fence-needs-defaults" fn fence_needs_defaults() =>
         "only with `defaults: 2` does a primary report which replicas are in sync";
     "redis-last-report-outdated" fn last_report_outdated(located: &str) =>

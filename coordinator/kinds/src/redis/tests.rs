@@ -208,6 +208,7 @@ pub(super) fn node(slot: u32, host: u32, of: Result<u32, u32>) -> MemberFacts {
         kept: false,
         shut_out: None,
         fenced: false,
+        awaited_until: None,
     }
 }
 

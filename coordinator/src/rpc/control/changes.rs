@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use muster_core::apply::{refusal as apply_refusal, remembered};
 use muster_core::facts::drill::refusal as drill_refusal;
-use muster_core::facts::{brake, kind_of as kind_of_service};
+use muster_core::facts::{holds, kind_of as kind_of_service};
 use muster_core::plan::secrets::rotation_of;
 use muster_core::query::host_removal;
 use muster_core::query::spec_file::{Options, with_setting};
@@ -213,10 +213,8 @@ impl Controls {
         if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
             return Ok(Response::new(pb::Changed { index: reply.index.0 }));
         }
-        if brake(&state).is_none() {
-            return Err(Status::failed_precondition(
-                "no mass-failure hold is active: there is nothing to release",
-            ));
+        if !holds::any(&state, self.now(&state)) {
+            return Err(Status::failed_precondition("no hold is active: there is nothing to release"));
         }
         let reply = self.propose(actor, request.caller, CommandKind::ReleaseBrake).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))

@@ -119,6 +119,9 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::Swap(change) => super::swap::change(state, name, change, meta),
         Act::Copy { member, copy, age } => volume_copy::set(state, name, *member, copy.clone(), *age, meta),
         Act::UseCopy { member, from } => volume_copy::take_over(state, name, *member, *from, meta),
+        Act::UseOriginal { member, standby } => {
+            volume_copy::use_original(state, name, *member, *standby, meta)
+        }
         Act::Entry(entry) => super::entry::set(state, name, entry, meta),
         Act::GoBack => revisions::roll_back(state, name, None, Scope::default(), meta),
         Act::GoBackTo { revision } => {

@@ -23,14 +23,19 @@ pub fn silence(
     state: &mut State,
     id: &HostId,
     silence: Option<Silence>,
+    after_outage: bool,
     meta: LogMeta,
 ) -> Result<(), Refusal> {
     let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
-    if host.is_up() || host.silence == silence {
+    if host.is_up() || host.silence == silence && !after_outage {
         return Ok(());
     }
-    host.silence = silence;
-    host.lost_at = (silence == Some(Silence::Lost)).then_some(meta.at);
+    if std::mem::replace(&mut host.silence, silence) != silence {
+        host.lost_at = (silence == Some(Silence::Lost)).then_some(meta.at);
+    }
+    if after_outage {
+        host.awaited_since = Some(meta.at);
+    }
     host.version = meta.index;
     touch_services_on(state, id, meta.index);
     Ok(())

@@ -48,6 +48,7 @@ pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Res
         returned: false,
         silence: None,
         lost_at: None,
+        awaited_since: None,
         impaired: None,
         boot: None,
         scheduling: Scheduling::Open,
@@ -123,7 +124,7 @@ pub fn liveness(
     if changed {
         host.liveness = liveness;
         host.since = meta.at;
-        (host.silence, host.lost_at) = (None, None);
+        (host.silence, host.lost_at, host.awaited_since) = (None, None, None);
         host.returned = host.is_up() && host.boot.is_some() && !host.is_in_maintenance();
     }
     let was_impaired = host.impaired.take().is_some();
@@ -171,8 +172,11 @@ pub fn impair(
         }
         super::primaries::note_all_vacancies(state, meta.at);
     }
+    if let Some(impaired) = impaired {
+        super::primaries::note_evictions(state, id, before.as_ref(), impaired, meta.at);
+    }
     touch_services_on(state, id, meta.index);
-    if before.as_ref() != impaired {
+    if before.map(|it| it.cause) != impaired.map(|it| it.cause) {
         let text = impaired.map_or_else(reason::host_went_down, |it| reason::host_impaired(it.cause.text()));
         event(state, meta, &name, &text);
     }

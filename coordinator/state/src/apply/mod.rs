@@ -108,7 +108,9 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::HostImpaired { host, impaired, boot } => {
             host::impair(state, host, impaired.as_ref(), boot.as_ref(), meta)?;
         }
-        Kind::HostSilence { host, silence } => fence::silence(state, host, *silence, meta)?,
+        Kind::HostSilence { host, silence, after_outage } => {
+            fence::silence(state, host, *silence, *after_outage, meta)?
+        }
         Kind::HostFacts { host, boot, facts, engine, conditions } => {
             host::facts(state, host, boot, facts, *engine, conditions, meta)?;
         }

@@ -69,6 +69,9 @@ fn note_member(
     if state.format >= FORMAT_4 {
         note_unresponsive_primary(member, observed);
     }
+    if member.is_planned() && observed.is_some_and(|seen| seen.ready) {
+        member.origin = None;
+    }
     member.observed = observed.cloned();
     member.observed_at = meta.at;
     let service: Name = member.slot.service.clone();

@@ -2,16 +2,18 @@
 //!
 //! This happens in the entry that reports the new role, when the operation that caused it, if any, is still at that step.
 
-use muster_model::ids::{MemberId, Name};
+use muster_model::ids::{HostId, MemberId, Name};
 use muster_model::time::Timestamp;
 
 use super::observe::PRIMARY_ROLES;
 use crate::model::observed::Observed;
-use crate::state::format::{FORMAT_4, PINS_FORMAT};
-use crate::state::{OperationKind, Primaries, PrimaryChange, State, Step};
+use crate::state::format::{FORMAT_4, FORMAT_5, PINS_FORMAT};
+use crate::state::{Impaired, OperationKind, Primaries, PrimaryChange, State, Step};
 
 /// etcd and NATS elect leaders too, but their clients do not depend on which one.
 const KINDS: [&str; 3] = ["mariadb", "postgres", "redis"];
+/// Enough for the limit on failovers with each cause.
+const EVICTIONS_KEPT: usize = 16;
 
 /// Records the primaries of the databases that exist when the state format is raised.
 pub fn begin(state: &mut State, at: Timestamp) {
@@ -51,6 +53,29 @@ pub fn note_vacancies(state: &mut State, name: &Name, at: Timestamp) {
             vacant_since.remove(shard);
         } else {
             vacant_since.entry(*shard).or_insert(at);
+        }
+    }
+}
+
+/// Records the services that fail over from an impaired host from now on. A drill's fault does not count.
+pub fn note_evictions(
+    state: &mut State,
+    host: &HostId,
+    before: Option<&Impaired>,
+    now: &Impaired,
+    at: Timestamp,
+) {
+    if state.format < FORMAT_5
+        || state.operations.values().any(|it| it.outcome.is_none() && it.drill.is_some())
+    {
+        return;
+    }
+    for name in state.roles_on(host) {
+        let is_new = !now.held.contains(&name) && before.is_none_or(|it| it.held.contains(&name));
+        if let Some(service) = state.services.get_mut(&name).filter(|_| is_new) {
+            let evictions = &mut service.primaries.evictions;
+            evictions.push((at, now.cause));
+            evictions.drain(..evictions.len().saturating_sub(EVICTIONS_KEPT));
         }
     }
 }

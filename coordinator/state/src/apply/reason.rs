@@ -17,7 +17,7 @@ pub const MEMBER_CHANGED: &str = "member-changed";
 pub const MEMBER_READY: &str = "member-became-ready";
 
 muster_model::reasons! {
-    "mass-failure-hold-released" fn mass_failure_hold_released() => "an operator released the mass-failure hold";
+    "mass-failure-hold-released" fn mass_failure_hold_released() => "an operator released the hold on automatic repairs";
     "coordinator-removed" fn coordinator_removed(name: &Name, node: u64) =>
         "coordinator {name} ({node}) was removed";
     "secret-stored" fn secret_stored() => "secret stored";

@@ -13,7 +13,7 @@ pub fn of(what: &Kind) -> String {
             format!("register host {} ({}) at {}", host.name, host.id, host.address)
         }
         Kind::HostLiveness { host, liveness, .. } => format!("host {host} is {liveness:?}"),
-        Kind::HostSilence { host, silence } => format!("silence of host {host}: {silence:?}"),
+        Kind::HostSilence { host, silence, .. } => format!("silence of host {host}: {silence:?}"),
         Kind::HostImpaired { host, impaired, .. } => format!("impairment of host {host}: {impaired:?}"),
         Kind::HostFacts { host, .. } => format!("facts of host {host}"),
         Kind::HostInventory { host, found: None } => format!("inventory of host {host} is settled"),

@@ -7,12 +7,15 @@ use muster_model::time::{Millis, Timestamp};
 use super::acts::member;
 use super::{Refusal, event, unknown};
 use crate::state::command::LogMeta;
+use crate::state::format::FORMAT_5;
 use crate::state::{State, VolumeCopy};
 
 muster_model::reasons! {
     "volume-copy-started" fn started(host: &str) => "copying its volumes to host {host}";
     "volume-copy-fencing" fn fencing(host: &str) => "fencing it, so that its standby on host {host} can take over";
     "volume-copy-unfenced" fn unfenced() => "no longer fenced; the standby does not take over";
+    "volume-failover-undone" fn undone(host: &str) =>
+        "host {host} returned before the standby had served; continuing there with the original volumes";
     "volume-moved" fn moved(from: &str) =>
         "its volumes have moved; the originals stay on host {from} (see `muster data ls`)";
     "volume-failover" fn failed_over(age: Millis, from: &str) =>
@@ -60,9 +63,28 @@ pub fn take_over(
         Some(as_of) => failed_over(meta.at.since(as_of), &host),
         None => moved(&host),
     };
+    let is_incomplete = old.copy.as_ref().is_some_and(|copy| !copy.is_sealed());
+    let origin = (is_incomplete && state.format >= FORMAT_5).then(|| old.host.clone());
     let new = member(state, name, id)?;
-    (new.inherits, new.resumes) = (Some(from), revision);
+    (new.inherits, new.resumes, new.origin) = (Some(from), revision, origin);
     let about = new.slot.to_string();
+    event(state, meta, &about, &note);
+    Ok(())
+}
+
+pub fn use_original(
+    state: &mut State,
+    name: &Name,
+    id: MemberId,
+    standby: MemberId,
+    meta: LogMeta,
+) -> Result<(), Refusal> {
+    let old = member(state, name, standby)?;
+    let (inherits, resumes) = (old.inherits, old.resumes);
+    let new = member(state, name, id)?;
+    (new.inherits, new.resumes) = (inherits, resumes);
+    let (about, host) = (new.slot.to_string(), new.host.clone());
+    let note = undone(&state.host_name(&host));
     event(state, meta, &about, &note);
     Ok(())
 }

@@ -204,6 +204,13 @@ pub enum Act {
         /// The retired one.
         from: MemberId,
     },
+    /// A new member takes the original volumes of a standby that was retired before it served. Only in state format 5.
+    UseOriginal {
+        /// The new member.
+        member: MemberId,
+        /// The retired standby.
+        standby: MemberId,
+    },
     /// Sets the entry point of a gateway.
     Entry(Arc<super::Entry>),
     /// The cluster was formed.

@@ -102,6 +102,9 @@ pub enum CommandKind {
         host: HostId,
         /// Absent if one of them reaches it.
         silence: Option<super::Silence>,
+        /// See [`super::Host::awaited_since`].
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        after_outage: bool,
     },
     /// Takes a host out of service. [`Self::HostLiveness`] returns it. Only in state format 4.
     HostImpaired {

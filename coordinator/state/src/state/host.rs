@@ -37,6 +37,9 @@ pub struct Impaired {
     pub cause: Impairment,
     /// The services whose members on it are fenced, including those of their children.
     pub services: Vec<Name>,
+    /// The services that are neither fenced nor failed over, because that has happened too often. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held: Vec<Name>,
 }
 
 /// One host.
@@ -67,6 +70,9 @@ pub struct Host {
     /// Since when it is [`Silence::Lost`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_at: Option<Timestamp>,
+    /// Set while it is down after an outage that the other hosts have recovered from. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaited_since: Option<Timestamp>,
     /// Set while it is down because of a disk or network fault. Only in state format 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impaired: Option<Impaired>,

@@ -158,6 +158,9 @@ pub struct Member {
     /// The revision at which it starts, because its volumes are a copy that this revision wrote. Only in state format 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumes: Option<Revision>,
+    /// Until it is first ready: the host with the original of the incomplete copy that it starts from. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<HostId>,
     /// The copy of its volumes on another host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<Box<super::VolumeCopy>>,
@@ -205,6 +208,7 @@ impl Member {
             has_data: false,
             inherits: None,
             resumes: None,
+            origin: None,
             copy: None,
             observed: None,
             last_primary: None,

@@ -76,7 +76,7 @@ pub use service::{
 };
 pub use swap::{Addition, INCOMPLETE_DATA, RestoreSpec, Staged, SwapChange, SwapStep};
 pub use upgrade::{REHEARSAL, Rehearsal, UPGRADE_IMAGE, UpgradeSpec, UpgradeStep};
-pub use volume_copy::{CopyLease, VolumeCopy};
+pub use volume_copy::{CopyLease, LastPass, VolumeCopy};
 
 /// Events kept; older ones are forgotten.
 pub const EVENTS_KEPT: usize = 2_000;
@@ -193,6 +193,20 @@ impl State {
         let row = self.services.get(name)?;
         let scope = if self.format < format::FORMAT_4 { Scope::All } else { scope };
         Some(scope.restored(row.previous.get(&to)?, &row.spec))
+    }
+
+    /// The services that fail over if this host is taken out of service.
+    #[must_use]
+    pub fn roles_on(&self, host: &HostId) -> BTreeSet<Name> {
+        let has_role = |row: &&Member| {
+            row.copy.as_ref().is_some_and(|copy| copy.lease.is_some())
+                || self
+                    .services
+                    .get(&row.slot.service)
+                    .is_some_and(|it| it.primaries.includes(row.slot.index))
+        };
+        let here = self.members_on(host).map(|(_, row)| row).filter(|row| row.is_planned());
+        here.filter(has_role).map(|row| row.slot.service.clone()).collect()
     }
 
     /// The spec in force.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use muster_model::observed::Impairment;
 use muster_model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,10 @@ pub struct Primaries {
     /// Since when each shard has had no ready primary. Recorded from state format 4 on.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub vacant_since: BTreeMap<u32, Timestamp>,
+    /// When a host with a primary, or with an app that has an automatic standby, was taken out of service. The latest few,
+    /// oldest first. Recorded from state format 5 on.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub evictions: Vec<(Timestamp, Impairment)>,
 }
 
 /// One change of a primary.

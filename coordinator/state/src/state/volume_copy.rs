@@ -24,6 +24,12 @@ pub struct VolumeCopy {
     pub as_of: Option<Timestamp>,
     /// Absent without automatic failover.
     pub lease: Option<CopyLease>,
+    /// In [`CopyStage::Fencing`], if the member's host can still be reached. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_pass: Option<LastPass>,
+    /// The copy on the previous host, which is kept until this one is complete. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Box<Self>>,
 }
 
 impl VolumeCopy {
@@ -31,14 +37,43 @@ impl VolumeCopy {
     #[must_use]
     pub fn new(host: HostId, since: Timestamp) -> Self {
         let (sent, received) = Default::default();
-        Self { host, since, stage: CopyStage::Standby, sent, received, as_of: None, lease: None }
+        Self {
+            host,
+            since,
+            stage: CopyStage::Standby,
+            sent,
+            received,
+            as_of: None,
+            lease: None,
+            last_pass: None,
+            previous: None,
+        }
+    }
+
+    /// The stage as the member's host sees it.
+    #[must_use]
+    pub fn ordered_stage(&self) -> CopyStage {
+        self.last_pass.map_or(self.stage, |pass| CopyStage::Sealing(pass.seal))
     }
 
     /// Whether it has everything that the stopped member wrote.
     #[must_use]
     pub fn is_sealed(&self) -> bool {
-        self.received.stamp.and_then(|stamp| stamp.seal).map(CopyStage::Sealing) == Some(self.stage)
+        self.received.stamp.and_then(|stamp| stamp.seal).map(CopyStage::Sealing) == Some(self.ordered_stage())
     }
+}
+
+/// The attempt to stop a member on an impaired host and copy its last changes, while it is being fenced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastPass {
+    /// See [`CopyStage::Sealing`].
+    pub seal: u64,
+    /// When it was ordered.
+    pub since: Timestamp,
+    /// The counter of the host's plan at that time.
+    pub plan_counter: u64,
+    /// The host has stored a later plan, so its disk works.
+    pub is_accepted: bool,
 }
 
 /// See [`muster_model::plan::Lease`].

@@ -10,6 +10,7 @@ mod example;
 mod identity;
 mod layers;
 mod monitoring;
+mod outages;
 mod raft;
 mod schema;
 
@@ -40,7 +41,7 @@ struct Landed {
 
 /// Examples for each format of each package, the first format first. A later one has only messages with what is new;
 /// in those of earlier formats a new field has its default.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 9] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 10] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("builds", vec![builds::first()]),
@@ -49,6 +50,7 @@ fn packages() -> [(&'static str, Vec<Vec<Example>>); 9] {
         ("identity", vec![identity::first(), identity::second()]),
         ("layers", vec![layers::first()]),
         ("monitoring", vec![monitoring::first()]),
+        ("outages", vec![outages::first()]),
         ("raft", vec![raft::first(), raft::second()]),
         ("commands", vec![commands::first()]),
     ]

@@ -33,6 +33,7 @@ pub fn all(state: &State, view: &PlatformView) -> Vec<ProblemView> {
     let mut problems: Vec<_> =
         state.hosts.values().filter(|host| has_failed(host)).map(|host| outage(host, hold.clone())).collect();
     problems.extend(state.hosts.values().filter_map(full_disk));
+    problems.extend(crate::query::holds::problems(state, view.at));
     for one in view.coordinators.iter().filter(|one| one.voter && one.reachable == Some(false)) {
         let address = one.endpoint.parse::<SocketAddr>().ok().map(|address| address.ip());
         let host = state.hosts.values().find(|host| Some(host.address) == address);

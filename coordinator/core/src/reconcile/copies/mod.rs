@@ -2,7 +2,9 @@
 //!
 //! It runs beside operations, so that none of them can delay a failover.
 
+mod last_pass;
 pub(super) mod operation;
+mod original;
 mod reason;
 pub(super) mod target;
 
@@ -13,8 +15,9 @@ use muster_model::plan::CopyStage;
 use muster_model::time::Timestamp;
 
 use crate::facts::copies::{Group, is_owner, is_usable};
-use crate::facts::{brake, fences, impaired, policy_of};
+use crate::facts::{brake, fences, holds, impaired, policy_of};
 use crate::state::command::{Act, Command, CommandKind};
+use crate::state::format::FORMAT_5;
 use crate::state::{CopyLease, Member, OperationKind, State, VolumeCopy};
 
 /// With two, a member keeps its lease when any one other host fails.
@@ -51,28 +54,53 @@ pub fn copies(state: &State, now: Timestamp) -> Vec<Command> {
 fn next(state: &State, group: &Group<'_>, now: Timestamp, has_placed: &mut bool) -> Vec<(Name, Vec<Act>)> {
     let stage = stage(state, group, now);
     let is_due = group.all_copies(|copy| copy.stage == stage && copy.is_sealed())
-        || stage == CopyStage::Fencing && is_fenced(state, group);
-    if let Some(Ok(steps)) =
-        group.target().filter(|_| is_due).map(|host| target::relocation(state, group, host))
-    {
+        || stage == CopyStage::Fencing
+            && is_fenced(state, group)
+            && !last_pass::is_awaited(state, group, now);
+    let relocation = || target::relocation(state, group, group.target().filter(|_| is_due)?).ok();
+    if let Some(steps) = original::reversal(state, group, now).or_else(relocation) {
         return if std::mem::replace(has_placed, true) { Vec::new() } else { steps };
     }
     let is_wanted = group.standby().is_some() || group.replacements().next().is_some();
+    let is_complete = group.as_of().is_some();
     let target = match group.is_unavailable() {
         // The copy may be the only one left, whatever the spec says.
-        true => group.target().filter(|host| state.hosts.contains_key(*host)),
+        true => {
+            let previous = group.copies().find_map(|copy| copy.previous.as_deref());
+            let complete =
+                previous.filter(|copy| !is_complete && copy.as_of.is_some()).map(|copy| &copy.host);
+            complete.into_iter().chain(group.target()).find(|host| state.hosts.contains_key(*host))
+        }
         false => is_wanted.then(|| target::target(state, group, now).ok()).flatten(),
     };
     if target.is_some() && target != group.target() && std::mem::replace(has_placed, true) {
         return Vec::new();
     }
     change(group, |row| {
-        let host = target?;
-        let present = row.copy.as_deref().filter(|copy| copy.host == *host);
-        let copy = present
-            .map_or_else(|| VolumeCopy::new(host.clone(), now), |copy| VolumeCopy { stage, ..copy.clone() });
-        Some(VolumeCopy { lease: lease(state, group, present, &copy), ..copy })
+        let (host, before) = (target?, row.copy.as_deref());
+        let mut copy = match before {
+            Some(copy) if copy.host == *host => {
+                let previous = copy.previous.clone().filter(|_| !is_complete || group.is_unavailable());
+                VolumeCopy { stage, previous, ..copy.clone() }
+            }
+            Some(copy) if state.format >= FORMAT_5 => redirect(copy.clone(), host, is_complete, now),
+            _ => VolumeCopy::new(host.clone(), now),
+        };
+        copy.previous.take_if(|previous| !state.hosts.contains_key(&previous.host));
+        let pass = copy.last_pass.or_else(|| last_pass::order(state, group, now));
+        copy.last_pass = pass.filter(|_| copy.stage == CopyStage::Fencing);
+        Some(VolumeCopy { lease: lease(state, group, before, &copy), ..copy })
     })
+}
+
+/// The copy on another host. It keeps the lease, and the best of the earlier copies until it is complete.
+fn redirect(mut present: VolumeCopy, host: &HostId, is_complete: bool, now: Timestamp) -> VolumeCopy {
+    let (lease, mut previous) = (present.lease.take(), present.previous.take());
+    let resumed = previous.take_if(|copy| copy.host == *host);
+    if is_complete || resumed.is_some() {
+        previous = Some(Box::new(VolumeCopy { stage: CopyStage::Standby, last_pass: None, ..present }));
+    }
+    VolumeCopy { lease, previous, ..resumed.map_or_else(|| VolumeCopy::new(host.clone(), now), |copy| *copy) }
 }
 
 /// The steps that give each owner this copy.
@@ -122,13 +150,15 @@ fn is_lost(state: &State, group: &Group<'_>, now: Timestamp) -> bool {
         state.holder(name).is_none_or(|(_, operation)| !operation.kind.swaps_data())
             && state.services.get(name).is_some_and(|service| !service.stopped)
             && (host.impaired.is_none() || impaired::allows_repair(state, name))
+            && !impaired::is_held(state, name, group.host)
     });
     // An impaired host still has its lease renewed.
     let lost_at = host
         .impaired
         .as_ref()
         .map_or(host.lost_at, |_| Some(now.after(state.spec()?.detection.down_after())));
-    may_move && brake(state).is_none() && lost_at.is_some_and(|at| group.is_armed(at).is_ok())
+    let is_held = brake(state).is_some() || holds::is_awaited(state, group.host, now);
+    may_move && !is_held && lost_at.is_some_and(|at| group.is_armed(at).is_ok())
 }
 
 /// Whether the leases have expired, and all hosts that are up refuse the members.

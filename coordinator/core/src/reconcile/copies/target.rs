@@ -1,6 +1,6 @@
 //! Chooses the host for the copies of a group's volumes, and computes the steps that move the group there.
 
-use muster_model::ids::{HostId, Name};
+use muster_model::ids::{HostId, MemberId, Name};
 use muster_model::plan::{COPY_RESERVE_PERCENT, CopyProblem};
 use muster_model::reason::Reason;
 use muster_model::time::Timestamp;
@@ -85,6 +85,25 @@ pub fn choose<'a>(state: &'a State, group: &Group<'_>) -> Result<&'a HostId, Rea
 /// # Errors
 /// The host does not fit.
 pub fn relocation(state: &State, group: &Group<'_>, host: &HostId) -> Result<Vec<(Name, Vec<Act>)>, Reason> {
+    // The owners are stopped or fenced, so nothing waits for their host.
+    replace_owners(state, group, host, true, |member, from| Act::UseCopy { member, from })
+}
+
+/// Retires standbys that have not served, and places successors that use the original volumes on this host.
+///
+/// # Errors
+/// The host does not fit.
+pub fn reversal(state: &State, group: &Group<'_>, host: &HostId) -> Result<Vec<(Name, Vec<Act>)>, Reason> {
+    replace_owners(state, group, host, false, |member, standby| Act::UseOriginal { member, standby })
+}
+
+fn replace_owners(
+    state: &State,
+    group: &Group<'_>,
+    host: &HostId,
+    lost: bool,
+    inherit: impl Fn(MemberId, MemberId) -> Act,
+) -> Result<Vec<(Name, Vec<Act>)>, Reason> {
     let (mut trial, mut steps) = (state.clone(), Vec::new());
     // The capacity was reserved and the data is there, so a later cordon or a filling disk does not matter.
     if let Some(row) =
@@ -98,11 +117,7 @@ pub fn relocation(state: &State, group: &Group<'_>, host: &HostId) -> Result<Vec
     };
     for (member, row) in &group.owners {
         let why = format!("its volumes are now on host {}", state.host_name(host));
-        add(
-            &mut trial,
-            &row.slot.service,
-            vec![Act::Retire { member: *member, why, destroy: false, lost: true }],
-        )?;
+        add(&mut trial, &row.slot.service, vec![Act::Retire { member: *member, why, destroy: false, lost }])?;
     }
     // One that mounts another's volumes fits only after that one.
     let mut waiting = group.owners.clone();
@@ -111,7 +126,7 @@ pub fn relocation(state: &State, group: &Group<'_>, host: &HostId) -> Result<Vec
         for (from, row) in std::mem::take(&mut waiting) {
             let member = trial.next_member;
             match place(&trial, &row.slot.service, row.slot.index, Some(host)) {
-                Ok(act) => add(&mut trial, &row.slot.service, vec![act, Act::UseCopy { member, from }])?,
+                Ok(act) => add(&mut trial, &row.slot.service, vec![act, inherit(member, from)])?,
                 Err(why) => {
                     waiting.push((from, row));
                     refusal = why;

@@ -28,6 +28,7 @@ muster_model::reasons! {
     "fence-primary-not-running" fn primary_not_running(member: &str) =>
         "the last report from that host did not show {member} as a running primary";
     "fence-opted-out" fn opted_out() => "the service has `auto_repair: false`";
+    "fence-too-many-failovers" fn too_many_failovers() => "the service has failed over too often for this fault";
     "fence-second-host-down" fn second_host_down(host: &str) => "host {host} is down too";
     "fence-agent-too-old" fn agent_too_old(host: &str) =>
         "the agent of host {host} is too old to confirm a fence (see `muster upgrade`)";
@@ -153,6 +154,9 @@ impl Case<'_> {
         let is_impaired = self.state.hosts.get(self.host).is_some_and(|host| host.impaired.is_some());
         if is_impaired && !impaired::allows_repair(self.state, self.name) {
             return Err(opted_out());
+        }
+        if impaired::is_held(self.state, self.name, self.host) {
+            return Err(too_many_failovers());
         }
         self.kind.may_fence(loss, primaries)?;
         self.silence().map(drop).ok_or_else(reachable)

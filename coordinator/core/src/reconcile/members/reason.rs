@@ -7,6 +7,7 @@ use muster_model::spec::Span;
 use muster_model::view::HealthWord;
 
 muster_model::reasons! {
+    "start-awaits-standby-stop" fn awaiting_standby_stop() => "waiting for its standby to stop";
     "drain-leaving-entry" fn leaving_entry(member: &Slot) => "waiting until the entry point no longer leads to {member}";
     "start-host-down" fn host_down(host: &str) => "host {host} is down";
     "start-awaits-secrets" fn awaiting_secrets() => "waiting for its secrets to be generated";

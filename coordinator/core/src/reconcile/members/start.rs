@@ -84,6 +84,14 @@ fn is_prepared(state: &State, name: &Name, member: &Member, now: Timestamp) -> R
     else {
         return Err(reason::retiring());
     };
+    let may_run = |row: &Member| {
+        row.slot == member.slot
+            && matches!(row.phase, Phase::Retiring { lost: false, .. })
+            && state.hosts.get(&row.host).is_some_and(|host| host.is_up())
+    };
+    if member.resumes.is_some() && state.members.of(name).any(|(_, row)| may_run(row)) {
+        return Err(reason::awaiting_standby_stop());
+    }
     let fallback = start_revision(state, member);
     // The spec of a single server does not say how another one joins it.
     let is_single = |revision| {
