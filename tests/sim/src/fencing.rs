@@ -172,7 +172,7 @@ impl Run {
         let until = now + if lasts { 55_000 } else { self.world.rng.between(self.preset, 20_000) };
         let (fault, host) = (self.world.rng.below(4), &mut self.world.hosts[at]);
         match fault {
-            0 => host.lossy_until = until,
+            0 => host.lossy = (until, 500),
             1 => host.mesh_at = until,
             _ => host.disk_stall = now..until,
         }

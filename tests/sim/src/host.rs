@@ -86,8 +86,10 @@ pub struct FakeHost {
     pub paused_until: u64,
     /// While its disk is stalled, its agent stores no plan and takes no step. Only the model of PostgreSQL stalls too.
     pub disk_stall: Range<u64>,
-    /// Until this time the other hosts measure a high packet loss to it.
-    pub lossy_until: u64,
+    /// Until this time, so many of 1,000 pings from and to it are lost.
+    pub lossy: (u64, u64),
+    /// Absent until the present run of its agent has pinged.
+    pub pings: Option<crate::echoes::Pings>,
     /// The addresses that the leader's last acknowledgement fenced.
     pub fenced: Vec<Ipv4Addr>,
     /// Its agent has the fencing feature.
@@ -130,7 +132,8 @@ impl FakeHost {
             leaks_until: 0,
             paused_until: 0,
             disk_stall: 0..0,
-            lossy_until: 0,
+            lossy: (0, 0),
+            pings: None,
             fenced: Vec::new(),
             fencing: false,
             unanswered: BTreeMap::new(),
@@ -209,6 +212,7 @@ impl FakeHost {
         self.boots += 1;
         self.steps.clear();
         self.unanswered.clear();
+        self.pings = None;
         self.fenced.clear();
         let mut ledger = std::mem::take(&mut self.agent.ledger);
         self.backup = Some(ledger.clone());

@@ -12,12 +12,12 @@ use muster_core::state::{Member, State, downgrade};
 use muster_core::{plan, reconcile};
 use muster_model::ids::{HostId, LogIndex, MemberId, Name};
 use muster_model::observed::{EngineStatus, HostFacts, MemberStatus, Report, TaskAnswer};
-use muster_model::plan::{COPIES_FEATURE, FENCING, HostPlan, Task};
+use muster_model::plan::{COPIES_FEATURE, FENCING, HostPlan, PARTIAL_FAILURES_FEATURE, Task};
 use muster_model::spec::PlatformSpec;
 use muster_model::time::{Millis, Timestamp};
 
 use crate::clocks::Clocks;
-use crate::echoes::silent_peers;
+use crate::echoes::{silent_peers, vitals};
 use crate::engines::{Engines, Moment};
 use crate::fences::Fences;
 use crate::host::FakeHost;
@@ -263,14 +263,16 @@ impl World {
             if self.leads() && self.hosts[at].fencing && self.hosts[at].hears_at <= now {
                 self.hosts[at].fenced = muster_core::facts::impaired::fenced_addresses(&self.state);
             }
-            let silent = self.hosts[at].fencing.then(|| silent_peers(&mut self.hosts, at, now));
+            let echoes = self.hosts[at]
+                .fencing
+                .then(|| (silent_peers(&mut self.hosts, at, now), vitals(&mut self.hosts, at, now)));
             let host = &self.hosts[at];
             if self.leads() && host.heard_at <= now && now.is_multiple_of(500) {
                 let heard = self.monotonic(now);
                 self.tracker.beat(&host.id, &host.boot(), heard);
-                if let Some(silent) = silent {
+                if let Some((silent, vitals)) = echoes {
                     self.tracker.echoes(&host.id, silent, heard);
-                    self.tracker.vitals(&host.id, crate::echoes::vitals(&self.hosts, host, now), heard);
+                    self.tracker.vitals(&host.id, vitals, heard);
                 }
             }
             if now.is_multiple_of(REPORT_EVERY) && host.heard_at <= now {
@@ -334,11 +336,15 @@ impl World {
                 mesh_key: format!("key-{}", host.number),
                 quarantine: host.quarantined(),
                 shut_out: host.agent.plan().map(|plan| plan.network.shut_out.clone()).unwrap_or_default(),
-                features: [(FENCING, host.fencing), (COPIES_FEATURE, host.copies.is_some())]
-                    .into_iter()
-                    .filter(|(_, has)| *has)
-                    .map(|(name, _)| name.to_owned())
-                    .collect(),
+                features: [
+                    (FENCING, host.fencing),
+                    (PARTIAL_FAILURES_FEATURE, host.fencing),
+                    (COPIES_FEATURE, host.copies.is_some()),
+                ]
+                .into_iter()
+                .filter(|(_, has)| *has)
+                .map(|(name, _)| name.to_owned())
+                .collect(),
                 ..HostFacts::default()
             },
             members,

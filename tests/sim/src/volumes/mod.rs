@@ -1,9 +1,11 @@
 //! Seeds in which an app's volume is moved and fails over to its standby while hosts, links and leaders fail (`--volumes`).
 //!
-//! A client writes to every member that its own host does not cut off. No member may serve after its successor, a move
+//! A client writes to every member that its own host does not cut off, and to a standby once it is known to be ready.
+//! No member may serve after its successor, a move
 //! may lose no write, and a failover none older than `max_loss`.
 
 mod copies;
+pub mod shared;
 
 use std::collections::BTreeSet;
 
@@ -12,7 +14,7 @@ use muster_core::state::OperationKind;
 use muster_core::state::command::{CommandKind, Verb};
 use muster_model::ids::MemberId;
 use muster_model::plan::CopyStage;
-use serde_json::json;
+use serde_json::{Value, json};
 
 pub use self::copies::Copies;
 use crate::oracle::unfinished;
@@ -33,6 +35,10 @@ struct Run {
     /// The member that served last, and the times of the writes in its volume.
     serving: Option<MemberId>,
     writes: Vec<u64>,
+    /// The longest time of which a failover may lose the writes.
+    max_loss: u64,
+    /// The number of writes that failovers have lost.
+    lost: usize,
     /// The members that were replaced by a failover.
     fenced: BTreeSet<MemberId>,
 }
@@ -42,25 +48,36 @@ struct Run {
 /// # Errors
 /// An invariant was broken, or the app did not recover.
 pub fn run(seed: u64, is_guarded: bool) -> Result<Tally, Failure> {
-    let mut world = World::new(seed, 3 + (seed % 2) as usize, None);
-    world.enable_fencing(None);
-    world.orders_reports = true;
-    for host in &mut world.hosts {
-        (host.copies, host.quarantine) = (Some(Copies::new(is_guarded)), Some(Quarantine::new()));
-    }
     let (mut app, has_standby) =
         (json!({ "kind": "app", "image": "demo/wiki:1", "volumes": ["data:/data"] }), seed % 5 != 4);
     if has_standby {
         app["standby"] = json!({ "every": "10s", "failover": "automatic", "max_loss": "30s" });
     }
-    let spec = json!({ "muster": 1, "platform": "demo", "services": { APP: app } });
-    world.apply_spec(serde_json::from_value(spec).expect("a literal spec"));
-    let mut run = Run { world, serving: None, writes: Vec::new(), fenced: BTreeSet::new() };
+    let mut run = Run::new(seed, 3 + (seed % 2) as usize, is_guarded, &json!({ APP: app }));
     let result = run.play(has_standby);
     outcome(&run.world, result)
 }
 
 impl Run {
+    fn new(seed: u64, hosts: usize, is_guarded: bool, services: &Value) -> Self {
+        let mut world = World::new(seed, hosts, None);
+        world.enable_fencing(None);
+        world.orders_reports = true;
+        for host in &mut world.hosts {
+            (host.copies, host.quarantine) = (Some(Copies::new(is_guarded)), Some(Quarantine::new()));
+        }
+        let spec = json!({ "muster": 1, "platform": "demo", "services": services });
+        world.apply_spec(serde_json::from_value(spec).expect("a literal spec"));
+        Self {
+            world,
+            serving: None,
+            writes: Vec::new(),
+            max_loss: MAX_LOSS,
+            lost: 0,
+            fenced: BTreeSet::new(),
+        }
+    }
+
     fn play(&mut self, has_standby: bool) -> Result<u64, String> {
         self.repair()?;
         let rng = &mut self.world.rng;
@@ -100,7 +117,7 @@ impl Run {
         let (now, until, peer) =
             (world.now, world.now + world.rng.between(1_000, 25_000), (at + 1) % world.hosts.len() + 1);
         let host = &mut world.hosts[at];
-        match world.rng.below(12) {
+        match world.rng.below(13) {
             0 => host.power_cut(until),
             1 | 2 => {
                 host.isolate(until);
@@ -113,6 +130,7 @@ impl Run {
             7 => host.restart_agent(now),
             8 => world.lose_leader(now + 3_000),
             9 => self.steer(Verb::Cancel),
+            10 => host.lossy = (until + 20_000, 500),
             _ => self.request_move(),
         }
     }
@@ -138,13 +156,18 @@ impl Run {
             retired.filter(|(_, row)| row.copy.as_ref().is_some_and(|it| it.stage == CopyStage::Fencing));
         self.fenced.extend(fenced.map(|(id, _)| *id));
         for at in 0..self.world.hosts.len() {
-            if self.world.hosts[at].on(now) {
+            if self.world.hosts[at].awake(now) {
                 copies::tick(&mut self.world, at);
             }
         }
-        for host in &mut self.world.hosts {
-            let is_open = |id: MemberId| host.copies.as_ref().is_some_and(|it| !it.cuts_off(id, now));
-            for (id, _) in host.containers.iter().filter(|(id, it)| it.seen.running() && is_open(**id)) {
+        let members = &self.world.state.members;
+        for host in self.world.hosts.iter_mut().filter(|host| host.awake(now)) {
+            let is_open = |id: MemberId| {
+                host.copies.as_ref().is_some_and(|it| !it.cuts_off(id, now))
+                    && members.get(&id).is_none_or(|row| row.origin.is_none())
+            };
+            let apps = host.containers.iter().filter(|(_, it)| it.seen.slot.service.as_str() == APP);
+            for (id, _) in apps.filter(|(id, it)| it.seen.running() && is_open(**id)) {
                 let (volume, before) =
                     (host.volumes.entry(*id).or_default(), self.serving.replace(*id).unwrap_or(*id));
                 if *id < before {
@@ -152,12 +175,13 @@ impl Run {
                 }
                 let lost = self.writes.split_off(self.writes.partition_point(|at| *at <= volume.position));
                 if let Some((first, last)) = lost.first().zip(lost.last())
-                    && (!self.fenced.contains(&before) || last - first > MAX_LOSS)
+                    && (!self.fenced.contains(&before) || last - first > self.max_loss)
                 {
                     return Err(format!(
                         "member {id} lacks the writes to member {before} from {first} to {last} ms"
                     ));
                 }
+                self.lost += lost.len();
                 (volume.data, volume.position) = (true, now);
                 self.writes.push(now);
             }
@@ -181,7 +205,7 @@ impl Run {
         let began = self.world.now;
         end_faults(&mut self.world, None);
         for host in &mut self.world.hosts {
-            (host.mesh_peer, host.disk_stall) = (None, 0..0);
+            (host.mesh_peer, host.disk_stall, host.lossy) = (None, 0..0, (0, 0));
         }
         let (mut missing, mut wrong_at) = (String::new(), began);
         while self.world.now < began + REPAIR {
