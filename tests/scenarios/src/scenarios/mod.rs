@@ -17,4 +17,5 @@ pub mod redis;
 pub mod s3;
 pub mod security;
 pub mod site;
+pub mod waiting;
 pub mod workloads;

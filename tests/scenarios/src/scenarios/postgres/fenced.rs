@@ -62,6 +62,8 @@ const FAULTS: [(Fault, u64); 7] = [
     (Fault::Pause, 10_000),
     (Fault::Partition, 3_500),
 ];
+/// Patroni's `ttl`.
+const LEADER_TTL_MS: u64 = 20_000;
 const PRESET_MS: u64 = 2_500;
 /// From this length on, the fence must have promoted the standby.
 const CERTAIN_MS: u64 = 8_000;
@@ -116,6 +118,31 @@ fn fenced(platform: &Platform) -> Result<Value> {
         samples.push(step(&format!("{:?} for {} ms", fault.0, fault.1), || survive(platform, fault))?);
     }
     Ok(json!({ "faults": samples }))
+}
+
+/// Cuts the power of the primary's host. The fence must promote the standby before Patroni's leader key would have expired.
+pub fn power_loss(platform: &Platform) -> Result<Value> {
+    let service = platform.settings.service.as_str();
+    wait_whole(platform)?;
+    let (_, victim) = platform.leader(service)?;
+    let witnesses = Witnesses::of_postgres(platform, Some(&victim))?;
+    sleep(FENCEABLE_AFTER);
+    let begin = now_ms();
+    victim.kill()?;
+    let killed = now_ms();
+    wait("writes", SOON, || {
+        ensure!(
+            witnesses.writes()?.iter().filter(|write| write.at > killed + 1_000).count() >= 20,
+            "too few"
+        );
+        Ok(())
+    })?;
+    let gap = longest_pause(&witnesses.judge_lossless(100)?);
+    let events = fence_events(platform, begin)?;
+    victim.start()?;
+    ensure!(events.iter().any(|event| event.code == "fence-confirmed"), "no fenced failover: {events:?}");
+    ensure!(gap < LEADER_TTL_MS, "writes paused for {gap} ms");
+    wait_whole(platform).map(|_| json!({ "gap_ms": gap }))
 }
 
 fn survive(platform: &Platform, fault: (Fault, u64)) -> Result<Value> {

@@ -1,0 +1,177 @@
+//! The faults, each with what it may cost. The host that they name has the app.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use muster_model::view::EventView;
+use muster_testbed::Host;
+
+use super::site::Site;
+use crate::clock::{now_ms, wait};
+use crate::platform::{Platform, exec};
+use crate::scenarios::site::SOON;
+
+const MESH: &str = "udp dport 51820";
+
+#[derive(Debug, Clone, Copy)]
+pub enum Expected {
+    /// No host is taken out, and nothing is fenced.
+    NoRepair,
+    /// PostgreSQL may fail over, which loses nothing.
+    AppStays,
+    /// The app moves with all its writes.
+    Move,
+    /// The standby takes over, with a small loss.
+    Takeover,
+    /// The host returns at about the time at which the standby begins to serve.
+    OriginalOrTakeover,
+}
+
+pub struct Case {
+    pub name: &'static str,
+    pub expected: Expected,
+    /// The hosts without the app keep their power, so a client of PostgreSQL can run on one.
+    pub keeps_a_client: bool,
+    pub inject: fn(&Site<'_>, &Host) -> Result<()>,
+}
+
+const fn case(name: &'static str, expected: Expected, inject: fn(&Site<'_>, &Host) -> Result<()>) -> Case {
+    Case { name, expected, keeps_a_client: true, inject }
+}
+
+pub const CASES: [Case; 9] = [
+    case("shared-stall", Expected::NoRepair, shared_stall),
+    case("shared-loss", Expected::NoRepair, shared_loss),
+    case("lossy-host", Expected::Move, lossy_host),
+    Case {
+        keeps_a_client: false,
+        ..case("late-boot", Expected::AppStays, |site, host| outage(site, host, 40))
+    },
+    case("pause", Expected::OriginalOrTakeover, pause),
+    case("power-loss", Expected::Takeover, power_loss),
+    case("network-outage", Expected::AppStays, network_outage),
+    case("mesh-outage", Expected::NoRepair, |site, host| shared_mesh_outage(site.platform, host)),
+    Case {
+        keeps_a_client: false,
+        ..case("joint-boot", Expected::AppStays, |site, host| outage(site, host, 0))
+    },
+];
+
+fn seconds(count: u64) {
+    sleep(Duration::from_secs(count));
+}
+
+fn others(platform: &Platform, host: &Host) -> Result<Vec<Host>> {
+    Ok(platform.hosts()?.into_iter().filter(|other| other.name() != host.name()).collect())
+}
+
+/// The codes of the events since then.
+pub fn events(platform: &Platform, since: u64) -> Result<Vec<String>> {
+    let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "1000"])?;
+    Ok(events.into_iter().filter(|event| event.at.0 >= since).map(|event| event.code.to_string()).collect())
+}
+
+fn shared_stall(site: &Site<'_>, host: &Host) -> Result<()> {
+    site.platform.hosts()?.iter().try_for_each(|it| it.stall_disk(true))?;
+    seconds(12);
+    others(site.platform, host)?.iter().try_for_each(|it| it.stall_disk(false))?;
+    seconds(2);
+    host.stall_disk(false)?;
+    seconds(12);
+    Ok(())
+}
+
+/// The restarted agent measures no loss for 20 s.
+fn shared_loss(site: &Site<'_>, host: &Host) -> Result<()> {
+    site.platform.testbed.filter(&format!("{MESH} numgen random mod 100 < 25"))?;
+    seconds(50);
+    exec(host, &["systemctl", "restart", "muster-agent"])?;
+    seconds(50);
+    site.platform.testbed.heal()?;
+    seconds(20);
+    Ok(())
+}
+
+/// The mesh fails for 20 s, and the links of one host for 9 s longer. No host may be taken out.
+pub fn shared_mesh_outage(platform: &Platform, last: &Host) -> Result<()> {
+    let (begin, others) = (now_ms(), others(platform, last)?);
+    let rules = format!(
+        "add table inet outage; add chain inet outage input {{ type filter hook input priority -50; }}; \
+         add rule inet outage input {MESH} drop"
+    );
+    others.iter().try_for_each(|host| exec(host, &["nft", &rules]).map(drop))?;
+    platform.testbed.filter(&format!("ip saddr {} {MESH}", last.address()))?;
+    seconds(20);
+    others.iter().try_for_each(|host| exec(host, &["nft", "delete table inet outage"]).map(drop))?;
+    // The others may need 5 s for a handshake.
+    seconds(9);
+    platform.testbed.heal()?;
+    wait("the mesh", SOON, || platform.cli.run(&["net", "check"]))?;
+    ensure!(
+        !events(platform, begin)?.iter().any(|code| code == "host-impaired"),
+        "a shared outage took a host out"
+    );
+    Ok(())
+}
+
+fn served_elsewhere(site: &Site<'_>, host: &Host) -> Result<()> {
+    wait("the app on another host", SOON, || {
+        seconds(1);
+        let members = site.platform.service("wiki")?.members;
+        ensure!(members.iter().any(|it| it.ready && it.host.as_str() != host.name()), "it has not moved");
+        site.append().map(drop)
+    })
+}
+
+fn lossy_host(site: &Site<'_>, host: &Host) -> Result<()> {
+    site.platform
+        .testbed
+        .filter(&format!("ip saddr {} {MESH} numgen random mod 100 < 30", host.address()))?;
+    let moved = served_elsewhere(site, host);
+    site.platform.testbed.heal().and(moved)
+}
+
+fn outage(site: &Site<'_>, host: &Host, late: u64) -> Result<()> {
+    std::thread::scope(|scope| {
+        let cuts: Vec<_> =
+            site.platform.hosts()?.into_iter().map(|it| scope.spawn(move || it.kill())).collect();
+        cuts.into_iter()
+            .try_for_each(|cut| cut.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })?;
+    others(site.platform, host)?.iter().try_for_each(Host::start)?;
+    seconds(late);
+    if late > 0 {
+        let notices = site.platform.status()?.notices;
+        // A copy that is older than `max_loss` is never used automatically.
+        let names_command = |it: &String| it.contains("release-hold") || it.contains("--confirm-lost");
+        notices.iter().filter(|it| names_command(it)).for_each(|it| println!("   {it}"));
+        host.start()?;
+        ensure!(notices.iter().any(names_command), "the status shows no wait: {notices:?}");
+        return Ok(());
+    }
+    host.start()
+}
+
+fn pause(_: &Site<'_>, host: &Host) -> Result<()> {
+    host.pause()?;
+    seconds(9);
+    host.resume()?;
+    seconds(5);
+    Ok(())
+}
+
+fn power_loss(site: &Site<'_>, host: &Host) -> Result<()> {
+    host.kill()?;
+    served_elsewhere(site, host)?;
+    host.start()
+}
+
+fn network_outage(site: &Site<'_>, _: &Host) -> Result<()> {
+    let testbed = &site.platform.testbed;
+    site.platform.hosts()?.iter().try_for_each(|host| testbed.isolate(host))?;
+    seconds(15);
+    testbed.heal()?;
+    seconds(15);
+    Ok(())
+}
