@@ -1,21 +1,27 @@
-//! Runs a sender or a receiver for each volume copy in the host plan, and deletes other copies (ADR 50).
+//! Runs a sender or a receiver for each volume copy in the host plan (ADR 50).
 
+mod capture;
+mod link;
 mod protocol;
 mod receiver;
 mod rsync;
 mod sender;
 mod source;
+#[cfg(test)]
+mod tests;
+mod unlisted;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
 use futures::future::{OptionFuture, join};
 use muster_model::ids::MemberId;
-use muster_model::plan::{COPY_PORT, CopyProblem};
+use muster_model::plan::{COPY_PORT, CopyProblem, Received};
+use muster_model::time::Timestamp;
 use muster_runtime::tasks::TaskGroup;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -23,13 +29,15 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
-use crate::decide::diff::may_stop;
+use self::receiver::{Call, Receiver};
 use crate::shared::{Shared, next_plan};
+use crate::storage::copy::keep::Owner;
 use crate::storage::copy::remove;
+use crate::storage::copy::store::Store;
 
-/// Below the agent's state directory: the files that were saved during a freeze.
+/// Below the agent's state directory: the files that rsync sends after a freeze.
 const SPOOL: &str = "spool";
-const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
+const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Runs until the group is cancelled.
@@ -37,7 +45,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// # Errors
 /// Never.
 pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible> {
-    group.token().run_until_cancelled(join(follow_plans(&shared), delete_unused(&shared))).await;
+    group.token().run_until_cancelled(join(follow_plans(&shared), unlisted::run(&shared))).await;
     Ok(())
 }
 
@@ -61,7 +69,7 @@ async fn follow_plans(shared: &Arc<Shared>) {
     blocking(move || Ok(remove(&spool)?)).await.ok();
     let (mut plans, mut tasks, mut listener) = (shared.plans.subscribe(), JoinSet::new(), None);
     let mut senders: BTreeMap<MemberId, Worker> = BTreeMap::new();
-    let mut receivers: BTreeMap<MemberId, (Worker, mpsc::Sender<TcpStream>)> = BTreeMap::new();
+    let mut receivers: BTreeMap<MemberId, (Worker, mpsc::Sender<Call>)> = BTreeMap::new();
     loop {
         let plan = plans.borrow_and_update().clone();
         let copies = plan.as_ref().map(|plan| plan.copies.clone()).unwrap_or_default();
@@ -80,8 +88,8 @@ async fn follow_plans(shared: &Arc<Shared>) {
         }
         for (id, from) in copies.receive.iter().filter_map(|(id, order)| Some((*id, order.from?))) {
             receivers.entry(id).or_insert_with(|| {
-                let (queue, connections) = mpsc::channel(1);
-                (Worker(tasks.spawn(receiver::run(Arc::clone(shared), id, connections)), from), queue)
+                let (queue, calls) = mpsc::channel(1);
+                (Worker(tasks.spawn(receive(Arc::clone(shared), id, calls)), from), queue)
             });
         }
         let address =
@@ -98,43 +106,34 @@ async fn follow_plans(shared: &Arc<Shared>) {
                 let own = receivers.iter().filter(|(_, (Worker(_, from), _))| IpAddr::V4(*from) == peer.ip());
                 let queues: BTreeMap<_, _> = own.map(|(id, (_, queue))| (*id, queue.clone())).collect();
                 if !queues.is_empty() {
-                    tasks.spawn(dispatch(stream, queues));
+                    tasks.spawn(dispatch(stream, shared.clock.now(), queues));
                 }
             }
         }
     }
 }
 
-async fn dispatch(mut stream: TcpStream, queues: BTreeMap<MemberId, mpsc::Sender<TcpStream>>) {
+async fn dispatch(mut stream: TcpStream, at: Timestamp, queues: BTreeMap<MemberId, mpsc::Sender<Call>>) {
     if let Ok(Ok(id)) = timeout(GREETING_TIMEOUT, stream.read_u64()).await
         && let Some(queue) = queues.get(&MemberId(id))
+        && protocol::configure(&stream).is_ok()
+        && let Ok(request) = protocol::read(&mut stream).await
     {
-        queue.try_send(stream).ok();
+        queue.try_send(Call { stream, request, at }).ok();
     }
 }
 
-async fn delete_unused(shared: &Arc<Shared>) {
-    let mut plans = shared.plans.subscribe();
-    loop {
-        let agent = Arc::clone(shared);
-        let deleted = blocking(move || {
-            for entry in fs::read_dir(agent.volumes.copies()).into_iter().flatten().flatten() {
-                let id = entry.file_name().to_str().and_then(|name| name.parse().ok()).map(MemberId);
-                if id.is_none_or(|id| is_unused(&agent, id)) {
-                    // A part of a copy must never be found under its name.
-                    let doomed = entry.path().with_extension("deleted");
-                    fs::rename(entry.path(), &doomed)?;
-                    remove(&doomed)?;
-                }
-            }
-            Ok(())
+/// Serves a member's sender, and reports the copy.
+async fn receive(shared: Arc<Shared>, member: MemberId, calls: mpsc::Receiver<Call>) {
+    let owner = || {
+        let plan = shared.plans.borrow().clone()?;
+        Some(Owner { platform: plan.platform.clone(), slot: plan.copies.receive.get(&member)?.slot.clone()? })
+    };
+    let report = |stamp| {
+        shared.report_copies(|reports| {
+            _ = reports.received.insert(member, Received { stamp, has_images: false })
         });
-        let retry = deleted.await.err().map(|_| RETRY * 10);
-        next_plan(&mut plans, retry).await;
-    }
-}
-
-fn is_unused(shared: &Shared, id: MemberId) -> bool {
-    let host = &shared.state().host;
-    host.plan().is_some_and(|plan| may_stop(plan, &host.ledger) && !plan.copies.receive.contains_key(&id))
+    };
+    let receiver = Receiver::new(shared.state_dir(), Store::path(shared.volumes.copies(), member));
+    receiver.run(calls, owner, report).await;
 }

@@ -5,11 +5,13 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
+use super::protocol::blocking_stream;
 use crate::storage::copy::scan::Change;
 
 /// rsync's remote shell. It sends the server's short options, and then relays to the connection on descriptor 3.
@@ -17,7 +19,7 @@ const RELAY: &str = r#"sh -c 'echo "$3" >&3; exec 4<&0; cat <&4 >&3 & exec cat <
 /// The short options that a sender may choose. Those from `e` on describe its capabilities.
 const SENDER_OPTIONS: &str = "lHogDtpAXRIcSd";
 const OPTIONS_LEN_MAX: usize = 64;
-const MESSAGE_LEN_MAX: u64 = 300;
+const MESSAGE_LEN_MAX: usize = 300;
 /// The exit codes for files that could not be read or have vanished.
 const PARTIAL: [i32; 2] = [23, 24];
 
@@ -50,24 +52,20 @@ fn confined(state: &Path, directory: &Path, access: &str) -> io::Result<Command>
     Ok(command)
 }
 
-fn descriptor(stream: TcpStream) -> io::Result<OwnedFd> {
-    let stream = stream.into_std()?;
-    stream.set_nonblocking(false)?;
-    Ok(stream.into())
-}
-
-/// Sends these changes below `source`.
+/// Sends these changes below `source`, and counts their bytes in `done`.
 pub async fn send(
     state: &Path,
     stream: TcpStream,
     source: &Path,
     changes: &[Change],
     mode: Mode,
+    done: &AtomicU64,
 ) -> io::Result<()> {
     let mut child = confined(state, source, "ro")?
         .args(["-lHogDtpAX", if mode.compares { "--checksum" } else { "--ignore-times" }])
         .args(changes.iter().any(|change| change.is_sparse).then_some("--sparse"))
         .args([
+            "--info=progress2",
             "--numeric-ids",
             "--from0",
             "--files-from=-",
@@ -78,7 +76,7 @@ pub async fn send(
             "peer:",
         ])
         .stdin(Stdio::piped())
-        .stdout(descriptor(stream)?)
+        .stdout(OwnedFd::from(blocking_stream(stream)?))
         .spawn()?;
     let mut input = BufWriter::new(child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?);
     let list = async move {
@@ -87,7 +85,7 @@ pub async fn send(
         }
         input.flush().await
     };
-    let (listed, ended) = tokio::join!(list, finish(child, if mode.is_live { &PARTIAL } else { &[] }));
+    let (listed, ended) = tokio::join!(list, finish(child, if mode.is_live { &PARTIAL } else { &[] }, done));
     ended.and(listed)
 }
 
@@ -102,7 +100,7 @@ pub async fn receive(state: &Path, mut stream: TcpStream, trees: &Path, is_empty
     {
         return Err(io::Error::other("the sender requested unexpected rsync options"));
     }
-    let socket = descriptor(stream)?;
+    let socket = OwnedFd::from(blocking_stream(stream)?);
     // For small files, searching the other trees and renaming take a third of rsync's time. A partial file does not get its
     // modification time, so it does not count as received.
     let writing = if is_empty {
@@ -117,14 +115,33 @@ pub async fn receive(state: &Path, mut stream: TcpStream, trees: &Path, is_empty
         .stdin(socket.try_clone()?)
         .stdout(socket)
         .spawn()?;
-    finish(child, &PARTIAL).await
+    finish(child, &PARTIAL, &AtomicU64::new(0)).await
 }
 
-async fn finish(mut child: Child, tolerated: &[i32]) -> io::Result<()> {
-    let mut message = Vec::new();
-    if let Some(mut errors) = child.stderr.take() {
-        (&mut errors).take(MESSAGE_LEN_MAX).read_to_end(&mut message).await?;
-        tokio::io::copy(&mut errors, &mut tokio::io::sink()).await?;
+/// The bytes in a progress line, such as `1,238,099  45%  146.38kB/s  0:00:08`.
+fn progress(line: &[u8]) -> Option<u64> {
+    let mut words = str::from_utf8(line).ok()?.split_whitespace();
+    let bytes = words.next()?.replace(',', "").parse().ok()?;
+    words.next()?.ends_with('%').then_some(bytes)
+}
+
+async fn finish(mut child: Child, tolerated: &[i32], done: &AtomicU64) -> io::Result<()> {
+    let (mut message, mut line, mut chunk) = (Vec::new(), Vec::new(), vec![0; 8 << 10]);
+    let mut output = child.stderr.take().ok_or(io::ErrorKind::BrokenPipe)?;
+    while let count @ 1.. = output.read(&mut chunk).await? {
+        for part in chunk[..count].split_inclusive(|byte| b"\r\n".contains(byte)) {
+            line.extend_from_slice(part);
+            line.truncate(MESSAGE_LEN_MAX);
+            if !part.ends_with(b"\r") && !part.ends_with(b"\n") {
+                continue;
+            }
+            match progress(&line) {
+                Some(bytes) => done.store(bytes, Ordering::Relaxed),
+                None if line.len() > 1 && message.len() < MESSAGE_LEN_MAX => message.append(&mut line),
+                None => {}
+            }
+            line.clear();
+        }
     }
     let status = child.wait().await?;
     if status.success() || status.code().is_some_and(|code| tolerated.contains(&code)) {

@@ -1,84 +1,113 @@
-//! Sends one member's volumes: consistent passes for a standby, and continuous ones for a move.
+//! Decides when one member's volumes are sent: consistent passes for a standby, and continuous ones for a move.
 
+use std::convert::Infallible;
+use std::mem::discriminant;
 use std::net::Ipv4Addr;
-use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use muster_model::ids::MemberId;
-use muster_model::plan::{CopyProblem, CopySchedule, CopyStage, SendOrder, Sent};
+use muster_model::plan::{
+    COPY_PORT, CopyProblem, CopyProgress, CopySchedule, CopyStage, HostPlan, SendOrder, Sent,
+};
 use muster_model::time::Millis;
 use rustix::fs::FileType;
 
-use super::protocol::{Accepted, Request, call};
+use super::capture::{Capture, Reader};
+use super::link::{AtRest, Link};
+use super::rsync;
 use super::source::{Activity, Source};
-use super::{SPOOL, blocking, rsync};
+use crate::container::writers::Writers;
 use crate::shared::{Shared, next_plan};
-use crate::storage::copy::scan::{Known, Scan};
-use crate::storage::copy::spool;
+use crate::storage::copy::encode::Meter;
+use crate::storage::copy::scan::{Scan, Scope};
 
-const POLL: Duration = Duration::from_millis(100);
-/// The pause between the passes of a move, and after a failed pass.
+const POLL: Duration = Duration::from_millis(50);
+/// The pause between the passes of a move, and after a failure that has lasted.
 const PAUSE: Duration = Duration::from_secs(2);
+/// A failure that may be transient is retried after this pause. It is reported once it has lasted for [`PATIENCE`].
+const RETRY: Duration = Duration::from_millis(200);
+const PATIENCE: Duration = Duration::from_secs(8);
 /// A move has caught up after a live pass this short, or after [`LIVE_PASSES_MAX`] of them.
 const SHORT_PASS: Duration = Duration::from_secs(4);
 const LIVE_PASSES_MAX: u32 = 4;
-/// More settled changes than this are sent before a freeze.
-const FROZEN_BYTES_MAX: u64 = 16 << 20;
+/// More whole files than this are sent before a freeze.
+const FROZEN_BYTES_MAX: u64 = 8 << 20;
 const FROZEN_FILES_MAX: usize = 200;
-/// The time between two freezes is at least this multiple of a freeze.
+/// The time between two freezes, or two scans without inotify, is at least this multiple of one.
 const REST_FACTOR: u32 = 5;
+/// A short interval is stretched to this multiple of a pass's work on the source, but not beyond [`STRETCHED_MAX`].
+const STRETCH_FACTOR: u32 = 25;
+const STRETCHED_MAX: Duration = Duration::from_secs(2);
+/// Each change of a report is a Raft entry, so sizes and freezes are reported at this interval, and progress at the other.
+const FIGURES_EVERY: Duration = Duration::from_secs(20);
+const PROGRESS_EVERY: Duration = Duration::from_secs(4);
 /// A transfer is abandoned when its receiver has not responded to ping for this long.
 const SILENCE_MAX: Millis = Millis::seconds(10);
-
-/// A container can mount the volumes of several members, and one freeze must not end another.
-static FREEZE: Mutex<()> = Mutex::new(());
 
 struct Sender {
     shared: Arc<Shared>,
     member: MemberId,
-    to: Ipv4Addr,
-    known: Arc<Mutex<Known>>,
-    sequence: Option<u64>,
+    link: Link,
+    /// The processes of the last activity, which saves a request to Docker in each pass.
+    writers: Option<(Activity, Writers)>,
     status: Sent,
+    reported: Instant,
+    failing_since: Option<Instant>,
     /// When the next pass of the standby is due.
     due: Instant,
+    /// When the writers have had their rest after a freeze.
+    rested: Instant,
     /// Those of the present move.
     live_passes: u32,
     sealed: Option<u64>,
 }
 
 pub async fn run(shared: Arc<Shared>, member: MemberId, to: Ipv4Addr) {
-    let (mut plans, status) = (shared.plans.subscribe(), Sent { to: Some(to), ..Sent::default() });
-    let agent = Arc::clone(&shared);
+    let mut plans = shared.plans.subscribe();
     let mut sender = Sender {
-        shared,
+        link: Link::new(shared.state_dir(), member, (to, COPY_PORT).into()),
+        shared: Arc::clone(&shared),
         member,
-        to,
-        known: Arc::default(),
-        sequence: None,
-        status,
+        writers: None,
+        status: Sent { to: Some(to), ..Sent::default() },
+        reported: Instant::now(),
+        failing_since: None,
         due: Instant::now(),
+        rested: Instant::now(),
         live_passes: 0,
         sealed: None,
     };
+    let order_in = |plan: &Option<Arc<HostPlan>>| plan.as_ref()?.copies.send.get(&member).cloned();
     loop {
-        let Some(order) =
-            plans.borrow_and_update().as_ref().and_then(|plan| plan.copies.send.get(&member).cloned())
-        else {
+        let Some(order) = order_in(&plans.borrow_and_update()) else {
             next_plan(&mut plans, None).await;
             continue;
         };
+        let (meter, is_established) = (sender.link.restart(order.patches), sender.link.is_established());
+        let shows_progress = order.patches && (order.stage != CopyStage::Standby || !is_established);
+        // A last pass waits for no other, unless abandoning that would mean comparing all files.
+        let is_superseded = |plan: &Option<Arc<HostPlan>>| {
+            order_in(plan)
+                .is_some_and(|new| new.stage != order.stage && (is_sealing(&new) || is_sealing(&order)))
+        };
         let result = tokio::select! {
             result = Box::pin(sender.step(&order)) => result,
-            () = until_silent(&agent, to) => Err(CopyProblem::Other("the receiver is unreachable".to_owned())),
+            () = until_silent(&shared, to) => Err(CopyProblem::Other("the receiver is unreachable".to_owned())),
+            () = async { drop(plans.wait_for(is_superseded).await) }, if order.patches && is_established => continue,
+            never = report_progress(&shared, member, &meter, shows_progress) => match never {},
         };
-        let pause = result.unwrap_or_else(|problem| sender.failed(problem));
+        meter.is_cancelled.store(true, Ordering::Relaxed);
+        let pause = result.unwrap_or_else(|problem| sender.failed(problem, &order));
         sender.report();
-        let changed = plans
-            .wait_for(|plan| plan.as_ref().and_then(|plan| plan.copies.send.get(&member)) != Some(&order));
+        let changed = plans.wait_for(|plan| order_in(plan).as_ref() != Some(&order));
         drop(tokio::time::timeout(pause, changed).await);
     }
+}
+
+const fn is_sealing(order: &SendOrder) -> bool {
+    matches!(order.stage, CopyStage::Sealing(_))
 }
 
 async fn until_silent(shared: &Shared, to: Ipv4Addr) {
@@ -94,20 +123,59 @@ async fn until_silent(shared: &Shared, to: Ipv4Addr) {
     );
 }
 
+/// A transfer can take hours, and an earlier failure must not be reported for that long.
+async fn report_progress(shared: &Shared, member: MemberId, meter: &Meter, is_shown: bool) -> Infallible {
+    tokio::time::sleep(PROGRESS_EVERY / 2).await;
+    let mut before = 0;
+    loop {
+        let (done, total) = (meter.done.load(Ordering::Relaxed), meter.total.load(Ordering::Relaxed));
+        shared.report_copies(|reports| {
+            if let Some(sent) = reports.sent.get_mut(&member).filter(|_| total > 0) {
+                sent.problem.take_if(|_| before > 0 && done > before);
+                sent.progress = is_shown.then_some(CopyProgress { done, total });
+            }
+        });
+        before = done;
+        tokio::time::sleep(PROGRESS_EVERY).await;
+    }
+}
+
 impl Sender {
-    fn report(&self) {
-        self.shared.report_copies(|reports| drop(reports.sent.insert(self.member, self.status.clone())));
+    fn report(&mut self) {
+        let essence = |sent: &Sent| {
+            let problem = sent.problem.as_ref().map(discriminant);
+            (problem, sent.caught_up, sent.progress, sent.files > 0, sent.freeze.is_some())
+        };
+        self.shared.report_copies(|reports| {
+            let is_known = reports.sent.get(&self.member).map(essence) == Some(essence(&self.status));
+            if !is_known || self.reported.elapsed() >= FIGURES_EVERY {
+                reports.sent.insert(self.member, self.status.clone());
+                self.reported = Instant::now();
+            }
+        });
     }
 
-    fn failed(&mut self, problem: CopyProblem) -> Duration {
+    fn succeeded(&mut self) {
+        (self.status.problem, self.failing_since) = (None, None);
+    }
+
+    fn failed(&mut self, problem: CopyProblem, order: &SendOrder) -> Duration {
         if problem == CopyProblem::OutOfSequence {
-            (self.known, self.sequence, self.due) = (Arc::default(), None, Instant::now());
+            self.link.start_over();
+            self.due = Instant::now();
+        }
+        (self.writers, self.status.caught_up, self.live_passes) = (None, false, 0);
+        let is_transient = matches!(problem, CopyProblem::OutOfSequence | CopyProblem::Other(_));
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE && is_transient {
+            tracing::debug!(member = %self.member, %problem, "repeating a pass");
+            self.due = self.rested;
+            return RETRY;
         }
         if self.status.problem.as_ref() != Some(&problem) {
             tracing::warn!(member = %self.member, %problem, "cannot copy the volumes");
         }
-        (self.status.problem, self.status.caught_up, self.live_passes) = (Some(problem), false, 0);
-        PAUSE
+        self.status.problem = Some(problem);
+        if is_sealing(order) && is_transient { RETRY } else { PAUSE }
     }
 
     /// Runs the pass that is due, if any. Returns the time until the next.
@@ -121,25 +189,29 @@ impl Sender {
         let Some(activity) = self.activity() else { return Ok(POLL) };
         match (order.stage, schedule) {
             (CopyStage::Sealing(seal), _) if self.sealed == Some(seal) => return Ok(Duration::MAX),
-            (CopyStage::Sealing(_), _) if !activity.is_stopped() => return Ok(POLL),
+            (CopyStage::Sealing(_), _) if !activity.is_stopped() => {}
             (CopyStage::Sealing(seal), _) => {
-                let (source, scan) = self.scan(&activity).await?;
-                self.transfer(&source.root, scan, false).await?;
-                if self.activity() == Some(activity) {
-                    self.commit(started, Some(seal)).await?;
-                }
+                let (source, scan) = self.scan(&activity, Scope::All).await?;
+                let (shared, member) = (Arc::clone(&self.shared), self.member);
+                let holds =
+                    Box::new(move || Activity::of(&shared.state(), member).as_ref() == Some(&activity));
+                let at_rest = AtRest { as_of: started, seal: Some(seal), holds };
+                self.sealed = self.link.send(&source.root, scan, Some(at_rest)).await?.then_some(seal);
+                self.succeeded();
             }
             (CopyStage::Moving, _) if schedule.is_none() || !self.status.caught_up => {
-                let (source, scan) = self.scan(&activity).await?;
-                self.transfer(&source.root, scan, true).await?;
+                let (source, scan) = self.scan(&activity, Scope::Routine).await?;
+                self.link.send(&source.root, scan, None).await?;
+                self.succeeded();
                 self.live_passes += 1;
                 self.status.caught_up |=
                     started.elapsed() < SHORT_PASS || self.live_passes >= LIVE_PASSES_MAX;
             }
-            (_, Some(schedule)) => self.standby_pass(schedule).await?,
+            (_, Some(schedule)) => self.standby_pass(schedule, order.patches).await?,
             (_, None) => return Ok(order.schedule.map_or(Duration::MAX, |_| self.due - started)),
         }
-        Ok(if self.status.caught_up { PAUSE } else { POLL })
+        let until_due = order.schedule.map_or(PAUSE, |_| self.due.saturating_duration_since(Instant::now()));
+        Ok(if self.status.caught_up { until_due.clamp(POLL, PAUSE) } else { POLL })
     }
 
     fn activity(&self) -> Option<Activity> {
@@ -147,130 +219,98 @@ impl Sender {
     }
 
     /// Sends as much as possible while the writers run, and freezes them only if files keep changing.
-    async fn standby_pass(&mut self, schedule: CopySchedule) -> Result<(), CopyProblem> {
+    async fn standby_pass(&mut self, schedule: CopySchedule, patches: bool) -> Result<(), CopyProblem> {
         let every = Duration::from_millis(schedule.every.0);
+        self.sealed = None;
         for round in 0..=LIVE_PASSES_MAX {
             let (started, Some(activity)) = (Instant::now(), self.activity()) else { break };
-            let (source, mut scan) = self.scan(&activity).await?;
-            if self.sequence.is_some() && lock(&self.known).is_current(&scan) {
-                self.commit(started, None).await?;
-                self.due = started + every;
+            let (source, mut scan) = self.scan(&activity, Scope::Routine).await?;
+            let (is_first, scanning) = (!self.link.is_established(), started.elapsed());
+            let rest = if scan.is_watched { stretched(scanning) } else { scanning * (REST_FACTOR + 1) };
+            let due = started + every.max(rest);
+            if !is_first && scan.changes.is_empty() {
+                self.link.send(&source.root, scan, Some(AtRest::since(started))).await?;
+                self.due = due;
+                self.succeeded();
                 break;
             }
-            let all = scan.changes.len();
-            scan.changes.retain(|change| change.is_settled() || change.kind == FileType::Directory);
-            let is_quiet = scan.changes.len() == all && scan.changes.iter().all(|change| change.is_settled());
-            let is_large = scan.changes.len() > FROZEN_FILES_MAX
-                || scan.changes.iter().map(|it| it.bytes).sum::<u64>() > FROZEN_BYTES_MAX;
+            // Sending a file that is being written is useful only if the rest can follow as a patch.
+            let unsettled = scan.changes.extract_if(.., |change| {
+                !(change.is_settled() || change.kind == FileType::Directory || patches && !change.has_links)
+            });
+            let unsettled: Vec<_> = unsettled.collect();
+            let (bytes, files) = self.link.whole(&scan.changes).await;
             // After a failure, the writers are not frozen until the receiver has responded again.
-            let is_doubtful = self.sequence.is_none()
-                || self.status.problem.as_ref().is_some_and(|it| *it != CopyProblem::FreezeTooLong);
-            if round < LIVE_PASSES_MAX && (is_large || round == 0 && (is_quiet || is_doubtful)) {
-                self.transfer(&source.root, scan, true).await?;
+            let is_doubtful = round == 0 && self.failing_since.is_some();
+            let is_large = bytes > FROZEN_BYTES_MAX || files > FROZEN_FILES_MAX;
+            if is_first || round < LIVE_PASSES_MAX && (is_large || is_doubtful) {
+                self.link.send(&source.root, scan, None).await?;
+                if is_first {
+                    break;
+                }
                 continue;
             }
-            self.due = started + every;
-            return self.frozen_pass(source, activity, Duration::from_millis(schedule.max_freeze.0)).await;
+            scan.changes.extend(unsettled);
+            scan.changes.sort_by(|a, b| a.path.cmp(&b.path));
+            self.link.fetch_digests(&scan.changes).await?;
+            self.due = due;
+            let capture = self.capture(source, (scan, started), &activity, schedule).await?;
+            if self.activity() != Some(activity) {
+                return Err(CopyProblem::Other("a container started during the pass".to_owned()));
+            }
+            self.link.send_capture(capture).await?;
+            self.succeeded();
+            break;
         }
         Ok(())
     }
 
-    async fn frozen_pass(
+    async fn capture(
         &mut self,
         source: Source,
-        activity: Activity,
-        limit: Duration,
-    ) -> Result<(), CopyProblem> {
-        let (known, spools) = (Arc::clone(&self.known), self.shared.state_dir().join(SPOOL));
+        (scan, scanned): (Scan, Instant),
+        activity: &Activity,
+        schedule: CopySchedule,
+    ) -> Result<Capture, CopyProblem> {
         let (shared, containers) = (Arc::clone(&self.shared), activity.running.clone());
-        let announce = move |until: Instant| {
-            let state = &mut *shared.state();
-            state.frozen_until.retain(|id, _| state.seen.iter().any(|container| container.id == *id));
-            state.frozen_until.extend(containers.iter().map(|id| (id.clone(), until)));
-        };
-        let (directory, started, length, saved) = blocking(move || {
-            std::fs::create_dir_all(&spools)?;
-            let (directory, _turn) = (tempfile::tempdir_in(spools)?, lock(&FREEZE));
-            let started = Instant::now();
-            announce(started + limit);
-            let freeze = source.writers.freeze(limit)?;
-            let saved = scan(&known, &source).and_then(|scan| {
-                spool::save(&source.root, &scan.changes, directory.path(), started + limit).map(|()| scan)
-            });
-            let saved = if freeze.end() { saved } else { Err(CopyProblem::FreezeTooLong) };
-            announce(Instant::now());
-            Ok((directory, started, started.elapsed(), saved))
-        })
-        .await?;
-        self.status.freeze = Some(length.into());
-        // A freeze that fails costs clients as much as one that succeeds.
-        self.due = self.due.max(Instant::now() + length * REST_FACTOR * if saved.is_ok() { 1 } else { 12 });
-        let result = match saved {
-            _ if self.activity() != Some(activity) => {
-                Err(CopyProblem::Other("a container started during the pass".to_owned()))
+        let (started, limit) = (Instant::now(), Duration::from_millis(schedule.max_freeze.0));
+        let read = self.link.with(move |known, meter| {
+            let (source, state) = (&source, shared.state_dir());
+            if let Some(capture) =
+                (Reader { known: &mut *known, source, state, meter }).between_writes(scan, scanned)?
+            {
+                return Ok((None, Ok(capture)));
             }
-            Ok(scan) => self.transfer(directory.path(), scan, false).await,
-            Err(problem) => Err(problem),
-        };
-        tokio::task::spawn_blocking(|| drop(directory));
-        result?;
-        self.commit(started, None).await
+            let (length, capture) = Reader { known, source, state, meter }.frozen(limit, |until| {
+                let state = &mut *shared.state();
+                state.frozen_until.retain(|id, _| state.seen.iter().any(|container| container.id == *id));
+                state.frozen_until.extend(containers.iter().map(|id| (id.clone(), until)));
+            });
+            Ok((Some(length), capture))
+        });
+        let (freeze, capture) = read.await?;
+        self.status.freeze = freeze.map(Millis::from).or(self.status.freeze);
+        let work = freeze.unwrap_or_else(|| started.elapsed());
+        // A freeze that fails costs clients as much as one that succeeds.
+        self.rested = Instant::now() + work * REST_FACTOR * if capture.is_ok() { 1 } else { 12 };
+        self.due = self.due.max(self.rested).max(scanned + stretched(work));
+        capture
     }
 
-    async fn scan(&mut self, activity: &Activity) -> Result<(Source, Scan), CopyProblem> {
-        let (source, known) =
-            (Source::of(&self.shared, self.member, activity).await?, Arc::clone(&self.known));
-        let (scan, source) = blocking(move || Ok((scan(&known, &source)?, source))).await?;
+    async fn scan(&mut self, activity: &Activity, scope: Scope) -> Result<(Source, Scan), CopyProblem> {
+        let writers = match self.writers.take().filter(|(known, _)| known == activity) {
+            Some((_, writers)) => writers,
+            None => activity.writers(&self.shared).await?,
+        };
+        self.writers = Some((activity.clone(), writers.clone()));
+        let source = Source::of(&self.shared, self.member, writers).await?;
+        let (scan, source) = self.link.with(move |known, _| Ok((source.scan(known, scope)?, source))).await?;
         (self.status.bytes, self.status.files) = (scan.bytes, scan.files);
+        self.report();
         Ok((source, scan))
     }
-
-    async fn transfer(&mut self, root: &Path, mut scan: Scan, is_live: bool) -> Result<(), CopyProblem> {
-        let (bytes, files) = match self.sequence {
-            Some(_) if lock(&self.known).is_current(&scan) && self.status.problem.is_none() => return Ok(()),
-            Some(_) => (scan.changes.iter().map(|change| change.bytes).sum(), scan.changes.len() as u64),
-            None => (scan.bytes, scan.files),
-        };
-        let (compares, stream) =
-            call(self.to, self.member, &Request::Transfer { sequence: self.sequence, bytes, files }).await?;
-        // The transfer can take hours, and an earlier failure must not be reported for that long.
-        let sending = rsync::send(
-            self.shared.state_dir(),
-            stream,
-            root,
-            &scan.changes,
-            rsync::Mode { compares, is_live },
-        );
-        let mut sending = Box::pin(sending);
-        match tokio::time::timeout(SHORT_PASS, &mut sending).await {
-            Ok(sent) => sent?,
-            Err(_) => {
-                self.status.problem = None;
-                self.report();
-                (&mut sending).await?;
-            }
-        }
-        drop(sending);
-        let request = Request::Accept { listings: std::mem::take(&mut scan.listings) };
-        let (Accepted { sequence, received }, _) = call(self.to, self.member, &request).await?;
-        (self.sequence, self.status.problem) = (Some(sequence), None);
-        let missing = lock(&self.known).sent(scan, &received, !is_live).filter(|_| !is_live);
-        missing.map_or(Ok(()), |path| Err(CopyProblem::Other(format!("{} did not arrive", path.display()))))
-    }
-
-    async fn commit(&mut self, as_of: Instant, seal: Option<u64>) -> Result<(), CopyProblem> {
-        let sequence = self.sequence.ok_or(CopyProblem::OutOfSequence)?;
-        call::<()>(self.to, self.member, &Request::Commit { sequence, age: as_of.elapsed().into(), seal })
-            .await?;
-        (self.sealed, self.status.problem) = (seal, None);
-        Ok(())
-    }
 }
 
-fn scan(known: &Mutex<Known>, source: &Source) -> Result<Scan, CopyProblem> {
-    Ok(lock(known).scan(&source.root, &source.directories, &source.writers.open_files()?)?)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+fn stretched(work: Duration) -> Duration {
+    STRETCHED_MAX.min(work * STRETCH_FACTOR)
 }

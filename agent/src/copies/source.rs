@@ -12,9 +12,10 @@ use super::blocking;
 use crate::container::profile::data_dir;
 use crate::container::writers::Writers;
 use crate::shared::{Shared, State};
+use crate::storage::copy::scan::{Known, Scan, Scope};
 
 /// The containers that can write to a member's volumes. If two values are equal, none was started in between.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Activity {
     pub running: Vec<String>,
     /// The turn of each member's last step.
@@ -56,6 +57,14 @@ impl Activity {
     pub const fn is_stopped(&self) -> bool {
         self.running.is_empty() && !self.may_start
     }
+
+    pub async fn writers(&self, shared: &Shared) -> io::Result<Writers> {
+        let mut writers = Writers::default();
+        for container in &self.running {
+            writers.0.push(shared.runtime.first_process(container).await.map_err(io::Error::other)?);
+        }
+        Ok(writers)
+    }
 }
 
 /// What a scan needs.
@@ -68,16 +77,12 @@ pub struct Source {
 }
 
 impl Source {
+    pub fn scan(&self, known: &mut Known, scope: Scope) -> io::Result<Scan> {
+        known.scan(&self.root, &self.directories, scope, || self.writers.open_files())
+    }
+
     /// Fails if a volume is missing, so that its loss never reaches the copy.
-    pub async fn of(
-        shared: &Arc<Shared>,
-        member: MemberId,
-        activity: &Activity,
-    ) -> Result<Self, CopyProblem> {
-        let mut writers = Writers::default();
-        for container in &activity.running {
-            writers.0.push(shared.runtime.first_process(container).await.map_err(io::Error::other)?);
-        }
+    pub async fn of(shared: &Arc<Shared>, member: MemberId, writers: Writers) -> Result<Self, CopyProblem> {
         let shared = Arc::clone(shared);
         blocking(move || {
             let (plan, planned) =

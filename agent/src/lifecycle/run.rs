@@ -144,6 +144,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
             muster_model::connection::TUNNEL_FEATURE.to_owned(),
             OPTIONS_FEATURE.to_owned(),
             muster_model::plan::COPIES_FEATURE.to_owned(),
+            muster_model::plan::PATCHES_FEATURE.to_owned(),
             muster_model::plan::COMMANDS_FEATURE.to_owned(),
             muster_model::plan::ENTRY_FEATURE.to_owned(),
             muster_model::plan::SETUP_FEATURE.to_owned(),

@@ -1,8 +1,9 @@
 //! The receiver's directory for one member.
 //!
-//! rsync writes changed files to `incoming`. Transfers accumulate in `pending`, and reach `current` only through a commit
-//! record, which is replayed after a crash. So `current` always shows one instant, and a pass costs only its changes.
+//! A transfer writes changed files to `incoming`. Transfers accumulate in `pending`, and reach `current` only through a
+//! commit record, which is replayed after a crash. So `current` always shows one instant, and a pass costs only its changes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,11 +11,18 @@ use std::path::{Path, PathBuf};
 use muster_model::ids::{MemberId, Name};
 use muster_model::plan::{CopyProblem, CopyStamp};
 use muster_runtime::state_dir::{self, PRIVATE};
-use rustix::fs::{CWD, FileType, syncfs};
+use rustix::fs::{FileType, OFlags, Stat, syncfs};
 use serde::{Deserialize, Serialize};
 
-use super::scan::{Listings, Visitor, disk_space, key, summary, walk};
-use super::{attributes, check_space, is_directory, remove};
+use super::attributes::Attributes;
+use super::decode::Decoded;
+use super::digests::Digests;
+use super::patch::Patch;
+use super::scan::Listings;
+use super::space::Reserve;
+use super::stream::Names;
+use super::tree::{self, disk_space, key, summary};
+use super::{is_directory, remove};
 use crate::container::profile::data_dir;
 
 /// Below the agent's state directory.
@@ -27,16 +35,37 @@ const STAMP: &str = "stamp.json";
 /// For more files than this, one sync of the file system is faster than one of each.
 const SYNC_EACH_MAX: usize = 100;
 
+/// By the key of the path.
+type Patches = BTreeMap<u64, Patch>;
+
+/// What the accepted transfers have besides their files.
+#[derive(Debug, Default)]
+pub struct Pending {
+    pub(super) listings: Listings,
+    /// For the files in `pending` that are overlays.
+    pub(super) patches: Patches,
+}
+
+impl Pending {
+    /// Whether no transfer was accepted since the last commit.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.listings.is_empty()
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 struct Commit {
     stamp: CopyStamp,
     listings: Listings,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    patches: Patches,
 }
 
 /// A copy, locked for as long as this exists.
 #[derive(Debug)]
 pub struct Store {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     lock: File,
 }
 
@@ -68,6 +97,12 @@ impl Store {
         self.path.join("trees")
     }
 
+    /// Where a transfer writes to.
+    #[must_use]
+    pub fn incoming(&self) -> PathBuf {
+        self.trees().join(INCOMING)
+    }
+
     /// Absent until the first commit.
     ///
     /// # Errors
@@ -76,50 +111,156 @@ impl Store {
         Ok(self.read(STAMP)?.filter(|_| is_directory(&self.trees().join(CURRENT))))
     }
 
-    /// Prepares a transfer of this size. If it has all files, returns whether some of them may be here already.
+    /// Prepares a transfer of all files. Returns whether some of them may be here already.
     ///
     /// # Errors
     /// The disk is too small, or the system refuses.
-    pub fn prepare(&self, mut bytes: u64, mut files: u64, is_complete: bool) -> Result<bool, CopyProblem> {
-        let mut has_files = false;
-        if is_complete {
-            // What an interrupted transfer left saves sending it again.
-            self.merge(INCOMING, PENDING, &Listings::new())?;
-            for tree in [PENDING, CURRENT] {
-                self.walk(tree, &mut |_, stat, names| {
-                    (bytes, files) = (bytes.saturating_sub(disk_space(stat)), files.saturating_sub(1));
-                    has_files |= names.is_none();
-                    Ok(())
-                })?;
-            }
+    pub fn start_over(&self, pending: Pending, mut bytes: u64, mut files: u64) -> Result<bool, CopyProblem> {
+        if !pending.patches.is_empty() {
+            remove(&self.trees().join(PENDING))?;
         }
-        remove(&self.trees().join(INCOMING))?;
-        check_space(&self.path, bytes, files)?;
-        [INCOMING, PENDING, CURRENT]
-            .iter()
-            .try_for_each(|tree| fs::create_dir_all(self.trees().join(tree)))?;
+        // What an interrupted transfer left saves sending it again.
+        self.merge(INCOMING, PENDING, &Listings::new(), &Patches::new())?;
+        let mut has_files = false;
+        for tree in [PENDING, CURRENT] {
+            self.walk(tree, &mut |_, stat| {
+                (bytes, files) = (bytes.saturating_sub(disk_space(stat)), files.saturating_sub(1));
+                has_files |= tree::kind(stat) != FileType::Directory;
+                Ok(())
+            })?;
+        }
+        self.prepare(bytes, files, self.reserve(bytes)?)?;
         Ok(has_files)
     }
 
-    /// Adds a transfer to the pending ones, and returns the sorted summaries of what arrived.
+    /// The space that a transfer must leave free; see [`Reserve::Update`] for `growth`.
+    ///
+    /// # Errors
+    /// The copy cannot be read.
+    pub fn reserve(&self, growth: u64) -> io::Result<Reserve> {
+        Ok(if self.stamp()?.is_some() { Reserve::Update { growth } } else { Reserve::Full })
+    }
+
+    /// Prepares a transfer of this size.
+    ///
+    /// # Errors
+    /// The disk is too small, or the system refuses.
+    pub fn prepare(&self, bytes: u64, files: u64, reserve: Reserve) -> Result<(), CopyProblem> {
+        remove(&self.incoming())?;
+        reserve.check(&self.path, bytes, files)?;
+        Ok([INCOMING, PENDING, CURRENT]
+            .iter()
+            .try_for_each(|it| fs::create_dir_all(self.trees().join(it)))?)
+    }
+
+    /// The digests of the latest versions of these files, where they can be patched.
     ///
     /// # Errors
     /// The system refuses.
-    pub fn accept(&self, listings: &Listings) -> io::Result<Vec<u64>> {
-        let (mut received, mut unsynced, incoming) = (Vec::new(), Vec::new(), self.trees().join(INCOMING));
-        self.walk(INCOMING, &mut |path, stat, names| {
+    pub fn digests(&self, pending: &Pending, paths: &[PathBuf]) -> io::Result<Vec<Option<Digests>>> {
+        let of = |path: &PathBuf| -> io::Result<Option<Digests>> {
+            let Some((tree, stat)) = self.base(path)? else { return Ok(None) };
+            if tree == PENDING && pending.patches.contains_key(&key(path)) {
+                return Ok(None);
+            }
+            let (file, length) =
+                (File::open(self.trees().join(tree).join(path))?, stat.st_size.unsigned_abs());
+            Digests::of(&file, length, disk_space(&stat), paths.len()).map(Some)
+        };
+        paths.iter().map(of).collect()
+    }
+
+    /// The tree with the latest version of a path, if that is a regular file without other names.
+    fn base(&self, path: &Path) -> io::Result<Option<(&'static str, Stat)>> {
+        let (parent, name) = tree::split(path);
+        for tree in [PENDING, CURRENT] {
+            let Some(directory) = self.directory(tree, parent)? else { continue };
+            if let Some(stat) = tree::status(&directory, name)? {
+                let is_single = tree::kind(&stat) == FileType::RegularFile && stat.st_nlink == 1;
+                return Ok(is_single.then_some((tree, stat)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn directory(&self, tree: &str, path: &Path) -> io::Result<Option<File>> {
+        let Some(root) = tree::open(&File::open(self.trees())?, Path::new(tree), OFlags::DIRECTORY)? else {
+            return Ok(None);
+        };
+        tree::open(&root, path, OFlags::DIRECTORY)
+    }
+
+    /// The keys of the names in a directory.
+    fn names(&self, tree: &str, path: &Path) -> io::Result<Vec<u64>> {
+        let Some(directory) = self.directory(tree, path)? else { return Ok(Vec::new()) };
+        Ok(tree::names(&directory, path)?.iter().map(|name| key(name)).collect())
+    }
+
+    /// Adds a decoded stream to the pending transfers.
+    ///
+    /// # Errors
+    /// A patched file is not here, or the system refuses.
+    pub fn accept_stream(&self, pending: &mut Pending, decoded: Decoded) -> Result<(), CopyProblem> {
+        let mut listings = Listings::from([(key(Path::new("")), decoded.volumes)]);
+        for (path, (names, _)) in decoded.directories {
+            let (mut kept, removed) = match (names, pending.listings.get(&key(&path))) {
+                (Names::All(all), _) => (BTreeSet::from_iter(all), Vec::new()),
+                (Names::Without(removed), Some(earlier)) => (earlier.iter().copied().collect(), removed),
+                (Names::Without(removed), None) if removed.is_empty() => continue,
+                (Names::Without(removed), None) => {
+                    let present = [self.names(PENDING, &path)?, self.names(CURRENT, &path)?];
+                    (BTreeSet::from_iter(present.concat()), removed)
+                }
+            };
+            removed.iter().for_each(|name| _ = kept.remove(name));
+            kept.extend(self.names(INCOMING, &path)?);
+            listings.insert(key(&path), Vec::from_iter(kept));
+        }
+        let (mut immediate, mut deferred) = (Patches::new(), Patches::new());
+        for (path, patch) in decoded.patches {
+            let base = self.base(&path)?.filter(|(_, stat)| stat.st_size.unsigned_abs() >= patch.base);
+            if base.ok_or(CopyProblem::OutOfSequence)?.0 == CURRENT {
+                deferred.insert(key(&path), patch);
+                continue;
+            }
+            if let Some(mut earlier) = pending.patches.remove(&key(&path)) {
+                earlier.extend(&patch);
+                deferred.insert(key(&path), earlier);
+            }
+            immediate.insert(key(&path), patch);
+        }
+        self.add(pending, listings, &immediate)?;
+        pending.patches.extend(deferred);
+        Ok(())
+    }
+
+    /// Adds a transfer of whole files to the pending ones, and returns the sorted summaries of what arrived.
+    ///
+    /// # Errors
+    /// The system refuses.
+    pub fn accept(&self, pending: &mut Pending, listings: Listings) -> io::Result<Vec<u64>> {
+        self.add(pending, listings, &Patches::new())
+    }
+
+    fn add(&self, pending: &mut Pending, listings: Listings, patches: &Patches) -> io::Result<Vec<u64>> {
+        let (mut received, mut unsynced, incoming) = (Vec::new(), Vec::new(), self.incoming());
+        self.walk(INCOMING, &mut |path, stat| {
+            let kind = tree::kind(stat);
             // It was a directory at the scan, and must not displace contents that the sender counts as sent.
-            if names.is_none() && listings.contains_key(&key(path)) {
+            if kind != FileType::Directory && listings.contains_key(&key(path)) {
                 return remove(&incoming.join(path));
             }
+            pending.patches.remove(&key(path));
             received.push(summary(path, stat));
-            let can_sync = names.is_some() || FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
+            let can_sync = matches!(kind, FileType::Directory | FileType::RegularFile);
             unsynced.extend((can_sync && unsynced.len() <= SYNC_EACH_MAX).then(|| incoming.join(path)));
             Ok(())
         })?;
         received.sort_unstable();
+        unsynced.push(incoming);
         self.sync(&unsynced)?;
-        self.merge(INCOMING, PENDING, listings)?;
+        self.merge(INCOMING, PENDING, &listings, patches)?;
+        pending.listings.extend(listings);
         Ok(received)
     }
 
@@ -127,17 +268,17 @@ impl Store {
     ///
     /// # Errors
     /// The system refuses. The copy is then the old one, or becomes the new one when it is next opened.
-    pub fn commit(&self, stamp: CopyStamp, listings: Listings) -> io::Result<()> {
-        if listings.is_empty() {
+    pub fn commit(&self, stamp: CopyStamp, pending: Pending) -> io::Result<()> {
+        if pending.is_empty() {
             return self.write(STAMP, &stamp);
         }
-        let commit = Commit { stamp, listings };
+        let commit = Commit { stamp, listings: pending.listings, patches: pending.patches };
         self.write(COMMIT, &commit)?;
         self.apply(&commit)
     }
 
     fn apply(&self, commit: &Commit) -> io::Result<()> {
-        self.merge(PENDING, CURRENT, &commit.listings)?;
+        self.merge(PENDING, CURRENT, &commit.listings, &commit.patches)?;
         self.write(STAMP, &commit.stamp)?;
         fs::remove_file(self.path.join(COMMIT))?;
         self.lock.sync_all()
@@ -160,12 +301,13 @@ impl Store {
             .collect())
     }
 
-    fn walk(&self, tree: &str, visit: &mut Visitor<'_>) -> io::Result<()> {
-        walk(CWD, &self.trees().join(tree), &mut PathBuf::new(), visit).map(drop)
+    fn walk(&self, tree: &str, visit: &mut dyn FnMut(&Path, &Stat) -> io::Result<()>) -> io::Result<()> {
+        let root = self.directory(tree, Path::new(""))?;
+        root.map_or(Ok(()), |root| tree::walk(&root, Path::new(""), visit))
     }
 
-    fn merge(&self, from: &str, to: &str, listings: &Listings) -> io::Result<()> {
-        let mut merge = Merge { listings, touched: vec![self.trees()] };
+    fn merge(&self, from: &str, to: &str, listings: &Listings, patches: &Patches) -> io::Result<()> {
+        let mut merge = Merge { listings, patches, touched: vec![self.trees()] };
         if is_directory(&self.trees().join(from)) {
             merge.entry(&self.trees().join(from), &self.trees().join(to), Path::new(""))?;
         }
@@ -179,14 +321,14 @@ impl Store {
         paths.iter().try_for_each(|path| File::open(path)?.sync_all())
     }
 
-    fn read<T: serde::de::DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
+    pub(super) fn read<T: serde::de::DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
         match fs::read(self.path.join(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             other => Ok(Some(serde_json::from_slice(&other?)?)),
         }
     }
 
-    fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+    pub(super) fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         state_dir::write_atomic(&self.path.join(name), &serde_json::to_vec(value)?, PRIVATE)
             .map_err(io::Error::other)
     }
@@ -202,6 +344,7 @@ impl Drop for Store {
 /// Moves one tree over another. An interrupted merge can be repeated.
 struct Merge<'a> {
     listings: &'a Listings,
+    patches: &'a Patches,
     /// The directories to sync.
     touched: Vec<PathBuf>,
 }
@@ -209,6 +352,9 @@ struct Merge<'a> {
 impl Merge<'_> {
     fn entry(&mut self, from: &Path, to: &Path, path: &Path) -> io::Result<()> {
         if !is_directory(from) || !is_directory(to) {
+            if let Some(patch) = self.patches.get(&key(path)) {
+                return patch.apply(from, to);
+            }
             remove(to)?;
             return fs::rename(from, to);
         }
@@ -222,13 +368,11 @@ impl Merge<'_> {
                 names(to)?.into_iter().filter(|name| listing.binary_search(&key(name)).is_err());
             deleted.try_for_each(|name| remove(&to.join(name)))?;
         }
-        let modified = fs::metadata(from)?.modified()?;
+        let attributes = Attributes::of(&File::open(from)?)?;
         for name in names(from)? {
             self.entry(&from.join(&name), &to.join(&name), &path.join(&name))?;
         }
-        let directory = File::open(to)?;
-        attributes::copy(&File::open(from)?, &directory)?;
-        directory.set_modified(modified)?;
+        attributes.set(&File::open(to)?)?;
         self.touched.extend((self.touched.len() <= SYNC_EACH_MAX).then(|| to.to_owned()));
         fs::remove_dir(from)
     }

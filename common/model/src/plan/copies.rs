@@ -6,15 +6,17 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{HostId, MemberId};
+use crate::ids::{HostId, MemberId, Slot};
 use crate::image::pin::PlannedImage;
 use crate::time::{Millis, Timestamp};
 
 /// The agent feature that applies [`Copies`].
 pub const COPIES_FEATURE: &str = "volume-copies";
+/// The agent feature that watches volumes, exchanges changed blocks, and keeps a copy that may be the last one.
+pub const PATCHES_FEATURE: &str = "volume-patches";
 /// The port on mesh addresses for transfers (TCP) and lease renewals (UDP). Only root can listen on it.
 pub const COPY_PORT: u16 = 947;
-/// A transfer must leave this much of a disk free.
+/// A new copy must leave this much of a disk free.
 pub const COPY_RESERVE_PERCENT: u64 = 10;
 
 /// A host's part in the copies, by the member that owns the volumes.
@@ -23,7 +25,7 @@ pub const COPY_RESERVE_PERCENT: u64 = 10;
 pub struct Copies {
     /// Members of this host.
     pub send: BTreeMap<MemberId, SendOrder>,
-    /// Members of other hosts. Any other copy is deleted.
+    /// Members of other hosts. Any other copy is deleted or quarantined.
     pub receive: BTreeMap<MemberId, ReceiveOrder>,
     /// Members of this host that can fail over automatically.
     pub leases: BTreeMap<MemberId, Lease>,
@@ -62,6 +64,9 @@ pub struct SendOrder {
     pub stage: CopyStage,
     /// Absent if the copy is only for a move.
     pub schedule: Option<CopySchedule>,
+    /// Both hosts have [`PATCHES_FEATURE`], and the coordinators store [`Sent::progress`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub patches: bool,
 }
 
 /// The timing of a standby's passes.
@@ -73,6 +78,11 @@ pub struct CopySchedule {
     pub max_freeze: Millis,
 }
 
+impl CopySchedule {
+    /// The shortest interval without [`PATCHES_FEATURE`]. The passes of a shorter one are not all recorded in the state.
+    pub const SLOW: Millis = Millis::seconds(10);
+}
+
 /// A copy that a host holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiveOrder {
@@ -80,6 +90,12 @@ pub struct ReceiveOrder {
     pub from: Option<Ipv4Addr>,
     /// The images that are needed to use the copy.
     pub images: Vec<PlannedImage>,
+    /// The member's slot, which names the copy if it is quarantined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slot: Option<Slot>,
+    /// The original may be lost, so the copy is quarantined when this order ends.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_last: bool,
 }
 
 /// The kernel passes the traffic of these addresses only while another host renews the lease.
@@ -150,6 +166,26 @@ pub struct Sent {
     pub caught_up: bool,
     /// Why the latest pass failed.
     pub problem: Option<CopyProblem>,
+    /// That of a long pass of a move or of a first copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<CopyProgress>,
+}
+
+/// How much of a pass has been sent, in bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyProgress {
+    /// So far.
+    pub done: u64,
+    /// The disk space of the changed files.
+    pub total: u64,
+}
+
+impl fmt::Display for CopyProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let done = self.done.min(self.total);
+        let percent = u128::from(done) * 100 / u128::from(self.total.max(1));
+        write!(f, "{} of {} MiB ({percent} %)", done >> 20, self.total.div_ceil(1 << 20))
+    }
 }
 
 /// What a receiver has.
@@ -179,7 +215,7 @@ pub enum CopyProblem {
     NoSpace {
         /// The bytes to store.
         needed: u64,
-        /// The bytes above [`COPY_RESERVE_PERCENT`].
+        /// The bytes above the disk's reserve.
         available: u64,
     },
     /// The changes could not be saved within [`CopySchedule::max_freeze`].
@@ -201,7 +237,7 @@ impl fmt::Display for CopyProblem {
         match self {
             Self::NoSpace { needed, available } => write!(
                 f,
-                "not enough disk space: {} MiB needed, {} MiB available above the reserve of {COPY_RESERVE_PERCENT} %",
+                "not enough disk space: {} MiB needed, {} MiB available above the reserve",
                 needed.div_ceil(1 << 20),
                 available >> 20
             ),
