@@ -26,8 +26,16 @@ pub fn platform(parts: &Parts, state: &State, stale: Option<Staleness>) -> Optio
         let shown = |host| parts.heard.shown(state, host, &parts.clock);
         local.liveness = state.hosts.keys().filter_map(|host| Some((host.clone(), shown(host)?))).collect();
     }
-    let view = view::platform(state, &local)?;
+    let latest = with_latest_stamps(parts, state);
+    let view = view::platform(latest.as_ref().unwrap_or(state), &local)?;
     Some(PlatformView { problems: problems::all(state, &view, &outside), stale, ..view })
+}
+
+/// The state with the true age of the standby copies, whose passes are not all in the log.
+pub fn with_latest_stamps(parts: &Parts, state: &State) -> Option<State> {
+    let sessions = parts.sessions.views();
+    let reports = sessions.iter().filter_map(|(host, it)| Some((host, &it.report.as_ref()?.copies)));
+    muster_core::observe::copies::with_latest_stamps(state, reports)
 }
 
 /// The time, and the facts about certificates that the state lacks.

@@ -140,8 +140,10 @@ impl Controls {
             let present = state.spec().map(AsRef::as_ref);
             let upgrading = !state.pins_images();
             let before_format_4 = state.format < muster_core::state::format::FORMAT_4;
+            let before_format_5 = state.format < muster_core::state::format::FORMAT_5;
+            let supplied = Some(&supplied);
             let options =
-                Options { present, supplied: Some(&supplied), read_only, upgrading, before_format_4 };
+                Options { present, supplied, read_only, upgrading, before_format_4, before_format_5 };
             judge_with(&request.yaml, &options)
         };
         Ok(self.plan_of(read).await)
@@ -561,6 +563,7 @@ impl Control for Controls {
             return Ok(view(&what_if::coordinators_down(&lost, &coordinators)));
         }
         let hosts = lost_hosts(&state, &request)?;
+        let state = crate::status::with_latest_stamps(&self.parts, &state).map_or(state, Arc::new);
         Ok(view(&what_if::hosts_down(&state, &hosts, self.now(&state), &coordinators)))
     }
 

@@ -24,7 +24,7 @@ pub fn protect(cx: &mut Context<'_>, platform: &mut Platform) {
     for app in &mut platform.apps {
         // Shared volumes fail over together, so all owners need the same settings.
         if app.volumes.iter().any(|volume| volume.from.is_none()) {
-            let standby = [("every", Setting::bare("10s")), ("failover", Setting::text("automatic"))];
+            let standby = [("failover", Setting::text("automatic"))];
             app.fields.push(Field::new("standby", Setting::map(standby)));
         }
         cx.report.changed(&app.origin, format!("if a host is lost, {}", cost(app)));
@@ -46,7 +46,7 @@ pub fn protect(cx: &mut Context<'_>, platform: &mut Platform) {
 
 fn cost(app: &App) -> &'static str {
     if !app.volumes.is_empty() {
-        "it resumes on the standby copy of its volumes after about 15 s plus its start time, and loses at most the last 60 s of changes (`standby.max_loss`)"
+        "it resumes on the standby copy of its volumes after about 15 s plus its start time, and normally loses at most the last 5 s of changes (never more than `standby.max_loss`, 60 s)"
     } else if app.replicas > 1 {
         "the other replicas continue to serve; it has no volume to lose"
     } else {

@@ -20,6 +20,7 @@ pub mod revisions;
 pub mod secrets;
 pub mod served;
 pub mod settings;
+pub mod standby;
 pub mod survivability;
 pub mod upgrade;
 

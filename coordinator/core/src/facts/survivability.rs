@@ -48,10 +48,9 @@ pub fn with_standbys(
         if targets.all(|target| is_beside(target, group.host)) {
             continue;
         }
-        result.may_lose = format!(
-            "the changes to its volumes since the last standby copy (every {})",
-            Span(standby.schedule.every)
-        );
+        let every = super::standby::schedule(state, group.first().1).unwrap_or(standby.schedule).every;
+        result.may_lose =
+            format!("the changes to its volumes since the last standby copy (every {})", Span(every));
         if standby.automatic {
             result.may_lose += &format!("; an automatic failover loses at most {}", Span(standby.max_loss));
             result.stops_writes.retain(|host, _| !is_beside(host, group.host));
@@ -142,6 +141,8 @@ pub fn promises(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
         .extend(only_reads.map(|(host, why)| {
             format!("losing host {} stops reads of {name}: {why}", state.host_name(host))
         }));
+    let (single_grantors, leases) = super::standby::lease_lines(state, name);
+    lines.extend(single_grantors);
     if super::per_host::is_per_host(state, name) {
         lines.push(format!("{name} runs one member per host, {} in total", state.members_of(name).len()));
     } else if lines.is_empty() && !state.members_of(name).is_empty() {
@@ -150,6 +151,7 @@ pub fn promises(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
     if !result.may_lose.is_empty() {
         lines.push(format!("{name} may lose {}", result.may_lose));
     }
+    lines.extend(leases);
     let service = state.services.get(name);
     let remarks =
         service.and_then(|service| Some(kind_of(service)?.configurable()?.remarks(name, &service.spec)));

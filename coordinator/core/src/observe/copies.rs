@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use muster_model::ids::{HostId, MemberId};
-use muster_model::plan::CopyReports;
+use muster_model::plan::{CopyReports, CopySchedule, CopyStage, Received};
+use muster_model::time::{Millis, Timestamp};
 
+use crate::facts::standby::schedule;
 use crate::state::command::{Act, Command, CommandKind};
 use crate::state::{Member, State};
 
@@ -21,6 +23,44 @@ pub fn changes(state: &State, host: &HostId, reports: &CopyReports) -> Option<Co
     (!acts.is_empty()).then(|| Command::internal(CommandKind::Services { seen: state.index, acts }))
 }
 
+/// The state with the stamps that these reports have and the log does not have yet, for views. Absent if there are none.
+pub fn with_latest_stamps<'a>(
+    state: &State,
+    reports: impl Iterator<Item = (&'a HostId, &'a CopyReports)>,
+) -> Option<State> {
+    let mut latest: Option<State> = None;
+    for (host, reports) in reports {
+        for (id, received) in &reports.received {
+            let copy =
+                state.members.get(id).and_then(|row| row.copy.as_deref()).filter(|it| it.host == *host);
+            let Some(newer) = copy.and_then(|copy| advance(&copy.received, received)) else { continue };
+            let row = latest.get_or_insert_with(|| state.clone()).members.get_mut(*id);
+            if let Some(as_of) = row.and_then(|row| row.copy.as_mut()?.as_of.as_mut()) {
+                *as_of = as_of.after(newer);
+            }
+        }
+    }
+    latest
+}
+
+/// By how much a copy has become newer, if a standby's ordinary passes are the only difference.
+fn advance(stored: &Received, reported: &Received) -> Option<Millis> {
+    let (old, new) = stored.stamp.zip(reported.stamp)?;
+    let is_ordinary = stored.has_images == reported.has_images && old.seal.is_none() && new.seal.is_none();
+    (is_ordinary && new.taken > old.taken).then(|| new.taken.since(old.taken))
+}
+
+/// Whether a stamp is left out of the log. Frequent passes are recorded every [`CopySchedule::SLOW`], and at once when a
+/// takeover may depend on them.
+fn can_wait(state: &State, row: &Member, reported: &Received, clock: Timestamp) -> bool {
+    let Some(copy) = row.copy.as_deref() else { return false };
+    advance(&copy.received, reported).is_some()
+        && copy.received.stamp.is_some_and(|stored| clock.since(stored.taken) < CopySchedule::SLOW)
+        && matches!(copy.stage, CopyStage::Standby | CopyStage::Moving)
+        && state.hosts.get(&row.host).is_some_and(|host| host.is_up())
+        && schedule(state, row).is_some_and(|schedule| schedule.every < CopySchedule::SLOW)
+}
+
 fn change(
     state: &State,
     host: &HostId,
@@ -33,7 +73,8 @@ fn change(
     if let Some(sent) = reports.sent.get(&member).filter(|sent| row.host == *host && sent.to == to) {
         copy.sent.clone_from(sent);
     }
-    if let Some(received) = reports.received.get(&member).filter(|_| copy.host == *host) {
+    let received = reports.received.get(&member).filter(|_| copy.host == *host);
+    if let Some(received) = received.filter(|received| !can_wait(state, row, received, reports.clock)) {
         if received.stamp != copy.received.stamp {
             (copy.as_of, age) = (None, received.stamp.map(|stamp| reports.clock.since(stamp.taken)));
         }

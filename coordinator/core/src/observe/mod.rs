@@ -1,6 +1,6 @@
 //! Turns agents' reports and heartbeats into commands.
 
-mod copies;
+pub mod copies;
 mod failures;
 pub mod impairment;
 pub mod liveness;

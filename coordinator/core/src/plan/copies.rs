@@ -7,10 +7,10 @@ use muster_model::network::{PortRule, Protocol};
 use muster_model::plan::{COPY_PORT, Copies, CopyStage, Grant, Lease, ReceiveOrder, SendOrder};
 
 use crate::facts::copies::users;
-use crate::facts::policy_of;
+use crate::facts::standby::{schedule, sends_patches, takes_patches};
 use crate::images;
 use crate::kind::parts::known_name;
-use crate::state::{Member, State, VolumeCopy};
+use crate::state::{Member, Phase, State, VolumeCopy};
 
 /// By host; hosts without a part are absent.
 pub type AllCopies<'a> = BTreeMap<&'a HostId, Copies>;
@@ -31,7 +31,20 @@ pub fn all(state: &State) -> AllCopies<'_> {
             add_transfer(state, &mut all, *id, member, copy);
         }
     }
+    for (_, copies) in all.iter_mut().filter(|(host, _)| takes_patches(state, host)) {
+        for (id, order) in &mut copies.receive {
+            let member = state.members.get(id);
+            order.slot = member.map(|member| member.slot.clone());
+            order.may_be_last = member.is_none_or(|member| may_be_lost(state, member));
+        }
+    }
     all
+}
+
+/// Whether a member's own volumes may be gone, although nobody has asked for their deletion.
+fn may_be_lost(state: &State, member: &Member) -> bool {
+    let is_up = state.hosts.get(&member.host).is_some_and(|host| host.is_up());
+    !matches!(member.phase, Phase::Retiring { destroy: true, .. }) && (!is_up || member.has_lost_data())
 }
 
 fn add_transfer<'a>(
@@ -42,9 +55,13 @@ fn add_transfer<'a>(
     copy: &'a VolumeCopy,
 ) -> Option<()> {
     let (from, to) = (state.hosts.get(&member.host)?.mesh_address, state.hosts.get(&copy.host)?.mesh_address);
-    let schedule = policy_of(state.services.get(&member.slot.service)?).standby.map(|it| it.schedule);
-    all.entry(&member.host).or_default().send.insert(id, SendOrder { to, stage: copy.stage, schedule });
-    let order = ReceiveOrder { from: Some(from), images: images::of_copy(state, id, member) };
+    let (schedule, patches) = (schedule(state, member), sends_patches(state, member));
+    all.entry(&member.host)
+        .or_default()
+        .send
+        .insert(id, SendOrder { to, stage: copy.stage, schedule, patches });
+    let images = images::of_copy(state, id, member);
+    let order = ReceiveOrder { from: Some(from), images, ..ReceiveOrder::default() };
     all.entry(&copy.host).or_default().receive.insert(id, order);
     Some(())
 }

@@ -5,16 +5,46 @@ use std::sync::Arc;
 
 use muster_model::ids::Name;
 use muster_model::plan::Rendered;
-use muster_model::spec::PlatformSpec;
+use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::{PlanView, Topic};
 
 use super::engine_review::cost;
 use crate::kinds;
-use crate::state::format::FORMAT_4;
+use crate::state::format::{FORMAT_4, FORMAT_5};
 use crate::state::{Member, State};
 
 const OFFER: Topic =
     ("corrections", "Corrections for existing members; take them with `muster apply FILE --upgrade-members`");
+
+/// The `standby.every` that is stored for an automatic failover. A stored spec without one has the minute of Muster 0.3.
+const AUTOMATIC_EVERY: &str = "1s";
+
+fn lacks_interval(service: &ServiceSpec) -> bool {
+    service.settings.get("standby").is_some_and(|it| it["failover"] == "automatic" && it["every"].is_null())
+}
+
+/// Gives an interval to each automatic standby without one. One that had none in `present` gets it only with `accept`.
+pub(super) fn complete_standbys(spec: &mut PlatformSpec, present: Option<&PlatformSpec>, accept: bool) {
+    let stored = present.into_iter().flat_map(|present| &present.services).filter(|_| !accept);
+    let mut kept: BTreeSet<Name> =
+        stored.filter(|(_, it)| lacks_interval(it)).map(|(name, _)| name.clone()).collect();
+    // Volumes that one service mounts fail over together, so their owners need the same interval.
+    let sharing = spec.services.iter().filter(|_| !kept.is_empty()).filter_map(|(name, service)| {
+        let owners = kinds::kind(service.kind.as_str())?.volume_owners(service);
+        Some(BTreeSet::from_iter(owners.into_iter().chain([name.clone()])))
+    });
+    let mut sharing: Vec<_> = sharing.collect();
+    while let Some(at) = sharing.iter().position(|names| !names.is_disjoint(&kept)) {
+        kept.extend(sharing.swap_remove(at));
+    }
+    for (_, service) in
+        spec.services.iter_mut().filter(|(name, it)| lacks_interval(it) && !kept.contains(*name))
+    {
+        if let Some(standby) = service.settings.get_mut("standby") {
+            standby["every"] = AUTOMATIC_EVERY.into();
+        }
+    }
+}
 
 /// Gives each service the corrections that it has accepted in `present`. With `accept`, adds those of its kind and its
 /// children's kinds.
@@ -38,6 +68,10 @@ pub(super) fn offer(
     trial: impl FnOnce(&Arc<PlatformSpec>) -> State,
     view: &mut PlanView,
 ) {
+    for (name, _) in spec.services.iter().filter(|(_, it)| state.format >= FORMAT_5 && lacks_interval(it)) {
+        let summary = "its standby is updated every second instead of every minute, without a restart";
+        view.note(OFFER, format!("{name}: * {summary}; or write `standby.every: {AUTOMATIC_EVERY}`"));
+    }
     let mut lacking = Vec::new();
     for (name, service) in &after.services {
         for correction in kinds::corrections(&service.spec) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use muster_model::ids::Name;
+use muster_model::plan::CopySchedule;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Diagnostic;
 use muster_spec::catalog::{self, Supplied};
@@ -47,6 +48,8 @@ pub struct Options<'a> {
     pub upgrading: bool,
     /// The state is not in format 4 yet, so no setting is added that a coordinator of 0.2 does not know.
     pub before_format_4: bool,
+    /// The same for format 5 and a coordinator of 0.3.
+    pub before_format_5: bool,
 }
 
 /// [`parse_with`] for a new platform and the built-in manifests.
@@ -116,8 +119,23 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
         let message = "requires that all coordinators run this version";
         return Err(vec![expanded.places.diagnostic(&path, message, "run `muster upgrade` first")]);
     }
+    if !options.before_format_5 {
+        corrections::complete_standbys(&mut expanded.spec, options.present, upgrade_members);
+    } else if let Some((name, _)) = expanded.spec.services.iter().find(|(_, it)| has_short_interval(it)) {
+        let (path, message) = (
+            format!("services.{name}.standby.every"),
+            "less than 10s requires that all coordinators run this version",
+        );
+        return Err(vec![expanded.places.diagnostic(&path, message, "run `muster upgrade` first")]);
+    }
     corrections::complete(&mut expanded.spec, options.present, upgrade_members);
     super::drill_schedules::entries::complete(expanded)
+}
+
+fn has_short_interval(service: &ServiceSpec) -> bool {
+    let kind = kinds::kind(service.kind.as_str()).filter(|_| service.settings.contains_key("standby"));
+    kind.and_then(|kind| kind.policy(service).standby)
+        .is_some_and(|it| it.schedule.every < CopySchedule::SLOW)
 }
 
 /// A field that a coordinator of 0.2 would misread.
@@ -208,6 +226,7 @@ pub fn with_setting(
             }
         }
     }
+    corrections::complete_standbys(&mut spec, Some(present), false);
     corrections::complete(&mut spec, Some(present), false);
     Ok(Parsed { spec, places })
 }

@@ -4,7 +4,7 @@ use muster_model::ids::{HostId, Name};
 use muster_model::time::Timestamp;
 use muster_model::view::{LossView, StandbyView};
 
-use crate::facts::copies::Group;
+use crate::facts::copies::{Group, is_usable};
 use crate::facts::{brake, policy_of};
 use crate::reconcile::copy_target;
 use crate::state::State;
@@ -58,7 +58,12 @@ fn line(view: &StandbyView, now: Timestamp) -> String {
 
 /// The lines on a service's status page.
 pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
-    views(state, name, now).iter().map(|view| line(view, now)).collect()
+    let members = state.members_of(name);
+    let with_progress = |view: &StandbyView| {
+        let progress = members.get(&view.slot.index).and_then(|(_, row)| row.copy.as_ref()?.sent.progress);
+        line(view, now) + &progress.map(|progress| format!("; sent {progress}")).unwrap_or_default()
+    };
+    views(state, name, now).iter().map(with_progress).collect()
 }
 
 /// Old copies, and standbys that wait for an operator.
@@ -121,5 +126,29 @@ pub fn adjust(loss: &mut LossView, after: &State, hosts: &[HostId], has_quorum: 
                 );
             }
         }
+    }
+}
+
+/// Corrects a prediction for the members that survive, but whose lease nobody would renew.
+pub fn adjust_for_leases(loss: &mut LossView, after: &State, has_quorum: bool) {
+    let up: Vec<HostId> = after.hosts.keys().filter(|id| is_usable(after, id)).cloned().collect();
+    let expiring = Group::with_standby(after, &loss.service, &up).into_iter().filter_map(|(group, _)| {
+        let mut leases = group.copies().filter_map(|copy| copy.lease.as_ref());
+        let lease = leases.find(|lease| lease.grantors.iter().all(|host| !up.contains(host)))?;
+        Some(lease.grantors.iter().map(|host| after.host_name(host)).collect::<Vec<_>>().join(" and "))
+    });
+    let expiring: Vec<String> = expiring.collect();
+    let Some(grantors) = expiring.first().filter(|_| loss.reads) else { return };
+    let others = loss.copies_left.saturating_sub(u32::try_from(expiring.len()).unwrap_or(u32::MAX));
+    let until = if has_quorum {
+        "the coordinators replace the lease"
+    } else {
+        "a renewing host or the quorum returns"
+    };
+    loss.why = format!("its lease expires without {grantors}, which cuts it off until {until}");
+    if has_quorum {
+        loss.moves |= others == 0;
+    } else {
+        (loss.copies_left, loss.writes, loss.reads) = (others, loss.writes && others > 0, others > 0);
     }
 }

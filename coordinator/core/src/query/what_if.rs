@@ -27,6 +27,7 @@ pub fn hosts_down(
     let services = written.filter_map(|(name, row)| {
         let mut loss = loss(state, &after, name, row, hosts, now)?;
         super::standby::adjust(&mut loss, &after, hosts, has_quorum, now);
+        super::standby::adjust_for_leases(&mut loss, &after, has_quorum);
         if let Some(why) = super::entry::loss(state, name, hosts, has_quorum).filter(|_| loss.reads) {
             loss.why = why;
         }

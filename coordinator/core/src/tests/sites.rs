@@ -2,13 +2,19 @@
 
 use std::path::Path;
 
-use muster_model::plan::{COPIES_FEATURE, CopyProblem, CopyStamp, ENTRY_FEATURE};
+use muster_model::plan::{
+    COPIES_FEATURE, CopyProblem, CopyProgress, CopyReports, CopyStamp, ENTRY_FEATURE, PATCHES_FEATURE,
+    Received,
+};
 use muster_property::committed;
+use muster_spec::catalog::Supplied;
 use serde_json::{Value, json};
 
 use super::app_secrets::plan_of;
 use super::*;
 use crate::facts::entry::EntryPoint;
+use crate::observe::copies;
+use crate::query::spec_file::{Options, parse_with};
 use crate::query::what_if::hosts_down;
 use crate::state::command::Act;
 use crate::state::format::{STATE_FORMAT, decode_command, decode_state, encode_command, encode_state};
@@ -161,4 +167,128 @@ fn stored_entry_points_and_copies_are_read() {
     assert!(world.state.members.values().any(|row| row.copy.as_ref().is_some_and(|it| it.as_of.is_some())));
     let line = committed(&fixture("commands-4-site.jsonl"), || encode_command(&command));
     assert_eq!(encode_command(&decode_command(&line).unwrap()), line);
+}
+
+fn yaml(standby: &str) -> String {
+    let wiki = format!("{{ kind: app, image: 'wiki:1', volumes: ['data:/data'], standby: {standby} }}");
+    format!("muster: 1\nplatform: demo\nservices:\n  wiki: {wiki}\n")
+}
+
+/// Applies `wiki` with this `standby`, and returns the plan and the interval that the sender is told.
+fn apply_standby(world: &mut World, standby: &str, upgrade_members: bool) -> (String, u64) {
+    let supplied = Supplied { upgrade_members, ..Supplied::default() };
+    let present = world.state.spec().map(Arc::as_ref);
+    let options = Options { present, supplied: Some(&supplied), ..Options::default() };
+    let spec = Arc::new(parse_with(&yaml(standby), &options).unwrap().spec);
+    let plan = json!(plan_of(world, &spec)).to_string();
+    world.apply_spec(&spec);
+    world.run_for(Millis::seconds(10));
+    let (member, row) = world.state.members_of(&name("wiki"))[&1];
+    let order = plan::published(&world.state, &row.host).unwrap().copies.send[&member].clone();
+    (plan, order.schedule.unwrap().every.0 / 1_000)
+}
+
+fn upgrade_agents(world: &mut World) {
+    for host in world.state.hosts.values_mut() {
+        Arc::make_mut(&mut host.facts).features.push(PATCHES_FEATURE.to_owned());
+    }
+}
+
+const AUTOMATIC: &str = "{ failover: automatic }";
+
+#[test]
+fn a_new_automatic_standby_is_updated_every_second_once_its_agents_can() {
+    let mut world = empty();
+    assert_eq!(apply_standby(&mut world, AUTOMATIC, false).1, 10);
+    upgrade_agents(&mut world);
+    let (plan, every) = apply_standby(&mut world, AUTOMATIC, false);
+    assert!(every == 1 && plan.contains("(every 1s)") && plan.contains("\"changes\":[]"), "{plan}");
+    assert_eq!(apply_standby(&mut world, "true", false).1, 60);
+}
+
+#[test]
+fn an_existing_automatic_standby_keeps_its_interval_until_the_owner_accepts() {
+    let mut world = empty();
+    upgrade_agents(&mut world);
+    let released = Options { before_format_5: true, ..Options::default() };
+    assert_eq!(
+        parse_with(&yaml("{ every: 1s }"), &released).unwrap_err()[0].path,
+        "services.wiki.standby.every"
+    );
+    world.apply_spec(&Arc::new(parse_with(&yaml(AUTOMATIC), &released).unwrap().spec));
+    world.run_for(Millis::seconds(10));
+    let (plan, every) = apply_standby(&mut world, AUTOMATIC, false);
+    assert!(every == 60 && plan.contains("every second instead of every minute"), "{plan}");
+    let joining = "  blog: { kind: app, image: 'blog:1', standby: { failover: automatic }, \
+        volumes: ['own:/own', { name: data, path: /data, from: wiki }] }\n";
+    let options = Options { present: world.state.spec().map(Arc::as_ref), ..Options::default() };
+    let shared = parse_with(&(yaml(AUTOMATIC) + joining), &options).unwrap().spec;
+    assert_eq!(shared.services[&name("blog")].settings["standby"], json!({ "failover": "automatic" }));
+    assert_eq!(apply_standby(&mut world, AUTOMATIC, true).1, 1);
+    let (plan, every) = apply_standby(&mut world, AUTOMATIC, false);
+    assert!(every == 1 && !plan.contains("every minute") && world.restarts.is_empty(), "{plan}");
+}
+
+#[test]
+fn frequent_passes_are_shown_at_once_and_logged_rarely() {
+    let mut world = empty();
+    upgrade_agents(&mut world);
+    apply_standby(&mut world, AUTOMATIC, false);
+    let (member, row) = world.state.members_of(&name("wiki"))[&1];
+    let (source, target) = (row.host.clone(), row.copy.as_ref().unwrap().host.clone());
+    let age = |state: &State, now: Timestamp| {
+        now.since(state.members[&member].copy.as_ref().unwrap().as_of.unwrap())
+    };
+    let (mut reports, mut entries) = (CopyReports::default(), 0);
+    for _ in 0..35 {
+        world.now = world.now.after(Millis::seconds(1));
+        // The receiver's clock is not the leader's.
+        reports.clock = world.now.after(Millis::seconds(500));
+        let stamp = Some(CopyStamp { taken: reports.clock, seal: None });
+        reports.received.insert(member, Received { stamp, has_images: true });
+        if let Some(command) = copies::changes(&world.state, &target, &reports) {
+            world.command(&command).unwrap();
+            entries += 1;
+        }
+        let shown = copies::with_latest_stamps(&world.state, [(&target, &reports)].into_iter());
+        assert_eq!(age(shown.as_ref().unwrap_or(&world.state), world.now), Millis(0));
+    }
+    assert_eq!((entries, age(&world.state, world.now)), (4, Millis::seconds(4)));
+    world.down((1..=3).find(|number| host_id(*number) == source).unwrap());
+    world.command(&copies::changes(&world.state, &target, &reports).unwrap()).unwrap();
+    assert_eq!(age(&world.state, world.now), Millis(0));
+    world.lead();
+    assert!(plan::published(&world.state, &target).unwrap().copies.receive[&member].may_be_last);
+}
+
+#[test]
+fn a_move_shows_its_progress() {
+    let mut world = site(&dns());
+    report(&mut world, |copy| copy.sent.progress = Some(CopyProgress { done: 25 << 20, total: 100 << 20 }));
+    let id = world.request("wiki", OperationKind::Replace { slot: 1, confirm_lost: false });
+    world.run_for(Millis::seconds(2));
+    assert!(world.operation(id.0).status.to_string().ends_with("25 of 100 MiB (25 %)"));
+}
+
+#[test]
+fn plan_and_whatif_say_when_a_lease_cuts_an_app_off() {
+    let plan = json!(plan_of(&empty(), &site_spec(&dns()))).to_string();
+    assert!(plan.contains("as in an outage of the mesh") && !plan.contains("add a third host"), "{plan}");
+    let mut two = empty();
+    two.state.hosts.remove(&host_id(3));
+    let plan = json!(plan_of(&two, &site_spec(&dns()))).to_string();
+    assert!(plan.contains("cuts wiki/1 off") && !plan.contains("wiki survives"), "{plan}");
+
+    let world = site(&dns());
+    let own = &world.state.members_of(&name("wiki"))[&1].1.host;
+    let grantors: Vec<HostId> = (1..=3).map(host_id).filter(|host| host != own).collect();
+    let loss = |hosts: &[HostId], coordinators: &[_]| {
+        let view = hosts_down(&world.state, hosts, world.now, coordinators);
+        let wiki = view.services.into_iter().find(|loss| loss.service == name("wiki")).unwrap();
+        (wiki.writes, wiki.moves, wiki.why.contains("its lease expires"))
+    };
+    assert_eq!(loss(&grantors[..1], &what_if::group()), (true, false, false));
+    assert_eq!(loss(&grantors, &what_if::group()), (false, false, true));
+    // With the coordinators elsewhere, it only pauses.
+    assert_eq!(loss(&grantors, &[]), (true, true, true));
 }

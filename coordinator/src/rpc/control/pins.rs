@@ -66,6 +66,7 @@ impl Controls {
                 read_only,
                 upgrading: false,
                 before_format_4: state.format < muster_core::state::format::FORMAT_4,
+                before_format_5: state.format < muster_core::state::format::FORMAT_5,
             };
             let _turn = self.judging.lock().await;
             let judged = simulated::in_place(|| {

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use muster_model::ids::{MemberId, Name};
-use muster_model::plan::{CopyProblem, CopyStage};
+use muster_model::plan::{CopyProblem, CopyProgress, CopyStage};
 use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::Scheduling;
@@ -96,7 +96,13 @@ fn step(turn: &Turn<'_>, group: &Group<'_>, id: MemberId, confirm_lost: bool) ->
         return turn.wait(span, &reason::last_pass(slot, &host));
     }
     if !group.all_copies(|copy| copy.stage == CopyStage::Moving && copy.sent.caught_up) {
-        return turn.show(&reason::copying(slot, &host));
+        let sent = group.copies().filter_map(|copy| copy.sent.progress).reduce(|a, b| CopyProgress {
+            done: a.done.saturating_add(b.done),
+            total: a.total.saturating_add(b.total),
+        });
+        return turn.show(
+            &sent.map_or_else(|| reason::copying(slot, &host), |it| reason::progress(slot, &host, &it)),
+        );
     }
     if !group.all_copies(|copy| copy.received.has_images) {
         return turn.wait(span, &reason::awaiting_image(slot, &host));

@@ -3,12 +3,14 @@
 use std::fmt::Display;
 
 use muster_model::ids::{Name, Slot};
-use muster_model::plan::CopyProblem;
+use muster_model::plan::{CopyProblem, CopyProgress};
 
 muster_model::reasons! {
     "volume-no-host" fn no_host() => "no other open host that `place` allows can take its volumes";
     "volume-host-unfit" fn does_not_fit(error: impl Display) => "its volumes cannot move: {error}";
     "volume-copying" fn copying(member: &Slot, host: &str) => "copying the volumes of {member} to {host} while it runs";
+    "volume-copy-progress" fn progress(member: &Slot, host: &str, sent: &CopyProgress) =>
+        "copying the volumes of {member} to {host} while it runs: {sent}";
     "volume-copy-failing" fn failing(member: &Slot, host: &str, problem: &CopyProblem) =>
         "cannot copy the volumes of {member} to {host}: {problem}";
     "volume-awaits-image" fn awaiting_image(member: &Slot, host: &str) => "waiting for the image of {member} on {host}";

@@ -33,9 +33,11 @@ pub fn read_standby(fields: &mut Fields<'_>) -> Option<Standby> {
 }
 
 fn read(fields: &mut Fields<'_>) -> Standby {
-    let every = fields.span("every", 10, DAY_S).unwrap_or(Millis::seconds(60));
+    // A spec that is applied now gets a shorter default with `failover: automatic`: see `core/query/corrections.rs`.
+    let every = fields.span("every", 1, DAY_S).unwrap_or(Millis::seconds(60));
     let max_freeze = fields.span("max_freeze", 1, 60).unwrap_or(Millis::seconds(5));
-    let max_loss = fields.span("max_loss", 30, 7 * DAY_S).unwrap_or(Millis(3 * every.0 + 30_000));
+    let usual = Millis(3 * every.max(CopySchedule::SLOW).0 + 30_000);
+    let max_loss = fields.span("max_loss", 30, 7 * DAY_S).unwrap_or(usual);
     // A pass and the detection of a lost host take time too.
     let least = Millis(every.0 + 20_000);
     if max_loss < least {
