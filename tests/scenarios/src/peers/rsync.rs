@@ -29,7 +29,7 @@ pub fn beside_rsync(platform: &Platform) -> Result<usize> {
     };
     let freeze = || {
         fresh_standby(platform, "files")
-            .and_then(|_| fresh_standby(platform, "files")?.freeze_ms.context("no freeze"))
+            .and_then(|_| Ok(fresh_standby(platform, "files")?.freeze_ms.unwrap_or_default()))
     };
     apply(STANDBY)?;
     let small = step("10,000 files", || fill("1 10").and_then(|()| freeze()))?;

@@ -3,7 +3,7 @@
 mod bind;
 mod entry;
 mod imported;
-
+mod standby;
 mod visitor;
 pub mod volumes;
 
@@ -41,7 +41,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "standby-upkeep",
-        what: "long freezes leave an app with an exec probe ready, and maintenance moves it to its standby",
+        what: "freezes leave an app ready; maintenance moves it; a move sends no holes; a lost host with a full disk costs at most 5 s of writes",
         tier: Tier::Full,
         hosts: 3,
         images: &[],

@@ -76,7 +76,7 @@ pub fn run(platform: &Platform) -> Result<Value> {
     Ok(json!({ "freeze_ms": standby.freeze_ms }))
 }
 
-/// Each pass saves this whole file during its freeze.
+/// Each pass reads this whole file during its freeze.
 const LARGE_FILE: &str = "dd if=/dev/zero of=/data/log bs=1M count=1500 conv=notrunc";
 
 pub fn upkeep(platform: &Platform) -> Result<Value> {
@@ -100,5 +100,5 @@ pub fn upkeep(platform: &Platform) -> Result<Value> {
     wait("its last writes", SOON, || shell(platform, "files", "grep kept /data/log; grep stop /data/log"))?;
     platform.cli.run(&["--yes", "host", "uncordon", host.name()])?;
     wait("the move has ended", SOON, || remove(platform, &["files"]))?;
-    Ok(json!({ "freeze_ms": freeze }))
+    Ok(json!({ "freeze_ms": freeze, "automatic": super::standby::run(platform)? }))
 }

@@ -25,8 +25,8 @@ const FILES: [(&str, &str); 3] = [
 ];
 const NAMES: [&str; 2] = ["blog.example.test", "notes.example.test"];
 const SERVICES: [&str; 4] = ["blog", "notes", "db", "edge"];
-/// The `max_loss` of an imported standby, in milliseconds.
-const MAX_LOSS: u64 = 60_000;
+/// What an automatic standby may lose, in milliseconds.
+const MAX_LOSS: u64 = 5_000;
 /// A partitioned member serves until its lease expires.
 const LEASE: u64 = 8_000;
 
