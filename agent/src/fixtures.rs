@@ -88,6 +88,7 @@ pub fn member(number: u64) -> MemberPlan {
         unguarded: false,
         has_data: false,
         inherits: None,
+        restores: None,
         images: Default::default(),
         watchdog: None,
         hash: Default::default(),

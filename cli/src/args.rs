@@ -289,7 +289,7 @@ pub enum Command {
     Restore(RestoreArgs),
     /// Recover a platform from its backups, on new servers
     Recover(Box<RecoverArgs>),
-    /// List, bring back or delete data that was kept on hosts
+    /// List, read, bring back or delete data that was kept on hosts
     #[command(subcommand)]
     Data(DataCommand),
     /// Inject a fault and measure downtime and lost writes

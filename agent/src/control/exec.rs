@@ -67,9 +67,14 @@ async fn attend(
     };
     let Some(called) = stop.run_until_cancelled(call).await else { return Ok(()) };
     let mut inbound = called?.into_inner();
-    let ended = match free {
-        true => run(shared, &request, words(&mut inbound).boxed(), &out, stop).await,
-        false => Err(format!("too many exec sessions on this host (the limit is {PROGRAMS_MAX})")),
+    let ended = match (free, &request.kept) {
+        (true, None) => run(shared, &request, words(&mut inbound).boxed(), &out, stop).await,
+        (true, Some(read)) => {
+            let sent = super::kept_files::send(shared, MemberId(request.member), read.clone(), &out);
+            let sent = tokio::time::timeout(LIFE, stop.run_until_cancelled(sent)).await.ok().flatten();
+            sent.unwrap_or_else(|| Err("the transfer was interrupted".to_owned())).map(|()| 0)
+        }
+        (false, _) => Err(format!("too many exec sessions on this host (the limit is {PROGRAMS_MAX})")),
     };
     let end = match ended {
         Ok(code) => ProgramEnd { code, error: String::new() },

@@ -3,6 +3,7 @@
 pub mod enroll;
 pub mod exec;
 mod inbox;
+mod kept_files;
 pub mod logs;
 pub mod renew;
 pub mod session;

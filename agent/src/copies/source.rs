@@ -88,13 +88,7 @@ impl Source {
                 return Err(CopyProblem::Other(format!("a volume is lost: {found}")));
             }
             // This includes volumes that only an earlier revision mounts.
-            let names: BTreeSet<_> = planned
-                .rendered
-                .volumes
-                .iter()
-                .map(|it| &it.name)
-                .chain(known.iter().flat_map(|it| &it.made))
-                .collect();
+            let names = shared.volumes.names(member);
             let directories = names.iter().map(|name| data_dir(Path::new(""), name.as_str()));
             let directories: Vec<_> = directories.filter(|directory| root.join(directory).is_dir()).collect();
             if directories.is_empty() {

@@ -152,6 +152,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
             LINKS_FEATURE.to_owned(),
             muster_model::plan::HOST_FAULTS_FEATURE.to_owned(),
             muster_model::plan::QUARANTINE_FEATURE.to_owned(),
+            muster_model::plan::KEPT_FILES_FEATURE.to_owned(),
             ALLOW_LISTS_FEATURE.to_owned(),
             muster_model::plan::PARTIAL_FAILURES_FEATURE.to_owned(),
             muster_model::plan::TELEMETRY_FEATURE.to_owned(),

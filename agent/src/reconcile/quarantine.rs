@@ -1,5 +1,5 @@
-//! Reports the quarantined directories, and deletes those that the plan names. It has its own task, because both can
-//! take minutes.
+//! Reports the quarantined directories and the unmounted volumes, and deletes the directories that the plan names. It has its
+//! own task, because both can take minutes.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_model::observed::Condition;
-use muster_model::plan::{HostPlan, QUARANTINED_MAX, Quarantined};
+use muster_model::plan::{HostPlan, QUARANTINED_MAX, Quarantined, UnmountedVolume};
 use muster_runtime::simulated;
 use muster_runtime::tasks::TaskGroup;
 
@@ -56,6 +56,8 @@ fn round(shared: &Shared, known: &Sizes) -> Sizes {
         Some(_) => shared.volumes.purge(found).map_err(|error| problem = Some(error)).is_err(),
         None => true,
     });
+    // Each deploy can add an image's volumes, which must not crowd out the members' own.
+    found.sort_by_key(|found| found.volumes.iter().any(|volume| volume.image_path.is_some()));
     found.truncate(QUARANTINED_MAX);
     for directory in &mut found {
         directory.bytes = known.get(&directory.directory()).copied().unwrap_or_default();
@@ -65,16 +67,35 @@ fn round(shared: &Shared, known: &Sizes) -> Sizes {
         directory.bytes = shared.volumes.measure(directory);
     }
     report(shared, &found);
+    let unmounted = report_unmounted(shared, known);
     let cleared = shared.volumes.clear();
     let problem = problem.or_else(|| cleared.err());
     let condition = problem.map(|text| Condition { code: "quarantine".to_owned(), text });
     shared.say("quarantine", condition.into_iter().collect());
-    found.iter().map(|it| (it.directory(), it.bytes)).collect()
+    let sizes = found.iter().map(|it| (it.directory(), it.bytes));
+    sizes.chain(unmounted.iter().map(|it| (it.label(), it.bytes))).collect()
+}
+
+fn report_unmounted(shared: &Shared, known: &Sizes) -> Vec<UnmountedVolume> {
+    let (plan, now) = (shared.state().host.ledger.plan.clone(), shared.clock.now());
+    let members = plan.iter().flat_map(|plan| &plan.members);
+    let mut found: Vec<_> =
+        members.flat_map(|member| shared.volumes.unmounted(member, now)).take(QUARANTINED_MAX).collect();
+    for volume in &mut found {
+        volume.bytes =
+            known.get(&volume.label()).copied().unwrap_or_else(|| shared.volumes.measure_unmounted(volume));
+    }
+    let mut state = shared.state();
+    if state.facts.unmounted != found {
+        state.facts.unmounted.clone_from(&found);
+        drop(state);
+        shared.changed.notify_one();
+    }
+    found
 }
 
 fn is_purged(plan: &HostPlan, found: &Quarantined) -> bool {
-    let mut heirs = plan.members.iter().filter_map(|member| Some([member.member, member.inherits?]));
-    let is_inherited = !found.foreign && heirs.any(|owners| owners.contains(&found.member));
+    let is_inherited = plan.members.iter().any(|it| found.is_for(it.member, it.inherits, it.restores));
     !is_inherited && plan.purge.iter().any(|purge| purge.selects(found))
 }
 

@@ -84,6 +84,7 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, StepError> {
         }
         StepKind::Remove => {
             crate::telemetry::logs::keep_last_lines(shared, container).await;
+            keep_image_volumes(shared, step.member, container).await?;
             runtime.remove(container).await?;
         }
         StepKind::Attach { network, address } => runtime.attach(container, network, *address).await?,
@@ -114,6 +115,31 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, StepError> {
         StepKind::Wait { .. } => {}
     }
     Ok(Outcome::Done)
+}
+
+/// Quarantines what a container wrote to its image's `VOLUME` paths, unless it is a job's, or its data is to be deleted.
+async fn keep_image_volumes(shared: &Shared, member: MemberId, container: &str) -> Result<(), StepError> {
+    let is_job = shared.planned(member).is_some_and(|(_, planned)| planned.rendered.options.run_once);
+    let (is_discarded, slot) = {
+        let state = shared.state();
+        let slot = state.seen.iter().find(|seen| seen.id == container).map(|seen| seen.slot.clone());
+        (state.host.ledger.plan.as_ref().is_some_and(|plan| plan.discard.contains(&member)), slot)
+    };
+    if is_job || is_discarded {
+        return Ok(());
+    }
+    let found = shared.runtime.image_volumes(container).await?;
+    if found.is_empty() {
+        return Ok(());
+    }
+    let (volumes, now) = (shared.volumes.clone(), shared.clock.now());
+    let kept =
+        simulated::blocking(move || volumes.keep_image_volumes(member, slot.as_ref(), &found, now)).await;
+    kept.unwrap_or_else(|error| Err(std::io::Error::other(error))).map_err(|error| {
+        let problem =
+            format!("cannot keep the files in its image's VOLUME, so its old container stays: {error}");
+        StepError::Refused(Refusal::Setup { problem })
+    })
 }
 
 /// Runs the reload actions of changed files. Returns false if one failed.

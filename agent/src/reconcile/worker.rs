@@ -300,7 +300,12 @@ fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTr
             }),
         }
         let volumes = shared.volumes.check(plan, member, known.get(&id));
-        if let Some(lost) = volumes.lost {
+        let has_run = {
+            let host = &shared.state().host;
+            host.ledger.started.contains(&id)
+                || host.memory.get(&id).is_some_and(|memory| memory.had_container)
+        };
+        if let Some(lost) = volumes.lost.or_else(|| shared.volumes.departed(plan, member, has_run)) {
             gates.volumes_lost.insert(id, lost);
         }
         let keeps_data = member.rendered.volumes.iter().any(|volume| !volume.may_be_empty);

@@ -1,9 +1,12 @@
 //! Members' data directories: created once, verified before each start, quarantined, and deleted only on request.
 
+mod image_volumes;
 mod inherit;
 mod quarantine;
+pub mod reader;
 mod seed;
 mod sharing;
+mod unmounted;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -98,6 +101,28 @@ impl Volumes {
             }
         }
         checked
+    }
+
+    /// Why an app's member must not get new volumes: it had some on this host, and they have left. A restored snapshot of the
+    /// control plane plans such members. `has_run` says whether this agent remembers starting it.
+    ///
+    /// `has_data` alone does not show that: a member that runs also has it while it waits for its first volume.
+    #[must_use]
+    pub fn departed(&self, plan: &HostPlan, member: &MemberPlan, has_run: bool) -> Option<String> {
+        let (id, slot) = (member.member, &member.slot);
+        let is_app = member.rendered.volumes.iter().any(|volume| volume.may_be_empty);
+        if !is_app || member.inherits.is_some() || self.of(id).exists() {
+            return None;
+        }
+        let kept =
+            self.quarantined(&plan.platform).into_iter().find(|found| found.member == id && !found.foreign);
+        kept.map(|found| {
+            format!(
+                "the volumes of {slot} in the quarantine, as {} (see `muster data ls`)",
+                found.directory()
+            )
+        })
+        .or_else(|| (member.has_data && !has_run).then(|| format!("no directory for the volumes of {slot}")))
     }
 
     /// Makes what was never there, for the member's user alone.
@@ -354,6 +379,22 @@ mod tests {
         volumes.put_aside(MemberId(1), Timestamp(5)).unwrap();
         assert!(dir.path().join("quarantine/1-5/data/data").exists());
         assert!(!volumes.of(MemberId(1)).exists());
+    }
+
+    #[test]
+    fn an_app_whose_volumes_have_left_gets_no_empty_ones() {
+        let (_dir, volumes, mut plan) = here();
+        plan.members[0].rendered.volumes[0].may_be_empty = true;
+        let new = plan.members[0].clone();
+        let known = MemberPlan { has_data: true, ..new.clone() };
+        assert_eq!(volumes.departed(&plan, &new, false), None);
+        assert_eq!(volumes.departed(&plan, &known, true), None, "it is getting its first volume");
+        volumes.prepare(&plan, &new, None).unwrap();
+        assert_eq!(volumes.departed(&plan, &known, false), None);
+        volumes.put_aside(new.member, Timestamp(5)).unwrap();
+        assert!(volumes.departed(&plan, &new, false).unwrap().contains("1-5"));
+        volumes.purge(&volumes.quarantined(&plan.platform)[0]).unwrap();
+        assert!(volumes.departed(&plan, &known, false).unwrap().contains("no directory"));
     }
 
     /// The agent had ended in the middle: where the member was, the next one finds nothing.

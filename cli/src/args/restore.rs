@@ -1,7 +1,7 @@
 //! The grammar of `muster restore` and `muster data`.
 
 use clap::{Args, Subcommand};
-use muster_model::ids::Name;
+use muster_model::ids::{Name, Slot};
 use muster_model::time::Timestamp;
 
 use super::WaitArgs;
@@ -44,15 +44,44 @@ pub struct RestoreArgs {
 /// `data ...`
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
-    /// List data that was kept by a removal, a restore or an upgrade
+    /// List the data that hosts keep without using it
     Ls {
         /// Only this service
         service: Option<Name>,
     },
-    /// Bring kept data back, with its service; the service's present data is kept in turn
+    /// List the files in kept data, or copy them to this machine
+    #[command(after_help = "\
+Examples:
+  muster data files h1/7-1772373900000                                list all files
+  muster data files h1/7-1772373900000 data/uploads --copy-to .       copy a directory
+  muster data files 12 --member wiki/2 --copy-to - > wiki.tar         write a tar archive")]
+    Files {
+        /// From `muster data ls`
+        id: String,
+        /// A volume's name, followed by a path in it; the default is all volumes
+        path: Option<String>,
+        /// The member to read, if the data is of several
+        #[arg(long, value_name = "SERVICE/N")]
+        member: Option<Slot>,
+        /// Copy to this local path, as `muster cp` does; `-` writes a tar archive to standard output
+        #[arg(long, value_name = "DESTINATION")]
+        copy_to: Option<String>,
+    },
+    /// Stop reporting the writes that a service's takeovers left behind; nothing is deleted
+    Dismiss {
+        /// The service
+        service: Name,
+    },
+    /// Bring kept data back; the data that it replaces is kept in turn
     Restore {
         /// From `muster data ls`
         id: String,
+        /// Give a single directory to this member instead of the one that it came from
+        #[arg(long, value_name = "SERVICE/N")]
+        into: Option<Slot>,
+        /// Let the volumes that a single directory lacks start empty
+        #[arg(long)]
+        allow_empty: bool,
         /// Whether the command waits.
         #[command(flatten)]
         wait: WaitArgs,

@@ -18,7 +18,8 @@ use crate::args::{ApplyArgs, WaitFor};
 use crate::ask::{Care, confirm};
 use crate::client::{Client, PATIENCE};
 use crate::exit::{self, Exit, Failure};
-use crate::images::build;
+use crate::images::{build, lookup};
+use crate::output::clean;
 use crate::spec_file::SpecFile;
 use crate::trace::ApplyTrace;
 use crate::wait::{self, Before};
@@ -77,6 +78,14 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
             Err(error) => Err(error),
         }
     };
+    if images.has_unknown_volumes && !args.detach {
+        // The hosts have the new images now.
+        let late = lookup::of_spec(&client, &file).await.unmounted;
+        for line in late.into_iter().filter(|line| !images.unmounted.contains(line)) {
+            console.note(format!("warning: {}", clean(&line)));
+            plan.warnings.push(line);
+        }
+    }
     // It is applied, reached or not.
     trace.report(&client, applied, reached.as_ref().err()).await;
     let told = report(app, args.wait, &plan, applied, &reached, trace.id());

@@ -370,6 +370,9 @@ mod tests {
             hosts: vec![name(host)],
             bytes: 1,
             restorable: true,
+            slots: Vec::new(),
+            volumes: Vec::new(),
+            note: None,
         };
         let kept = [set("3", "h1"), set("4", "h2")];
         assert!(kept_warning(&name("h2"), &kept).unwrap().contains("removal: 4 (wiki); see"));

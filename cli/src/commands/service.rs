@@ -167,8 +167,9 @@ async fn explained(client: &Client, request: &StartOperationRequest, error: Erro
 /// Changes the spec in force, then waits as an apply does.
 async fn scale(app: &App, service: &Name, members: u32, detach: bool) -> Result<Exit> {
     let question = format!("Scale {service} to {members}?");
-    app.agree(Care::Disruptive, &question)?;
     let client = app.client()?;
+    super::data::warn_of_empty_members(app, &client, service, members).await?;
+    app.agree(Care::Disruptive, &question)?;
     let index = client.status(PATIENCE).await?.index;
     let before = Before::read(&client).await?;
     let request = StartOperationRequest {

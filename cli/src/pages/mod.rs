@@ -22,9 +22,9 @@ pub use plan::{changes, plan};
 pub use platform::{hosts, platform, stale_heading};
 pub use service::{members, service};
 
-use muster_model::view::{HealthWord, ServiceView, labels};
+use muster_model::view::{HealthWord, PlatformView, ProblemType, ServiceView, labels};
 
-use crate::output::Tone;
+use crate::output::{Paint, Tone, clean};
 
 /// The health of a service for people, and its colour.
 #[must_use]
@@ -43,13 +43,19 @@ pub const fn tone_of(word: HealthWord) -> Tone {
     }
 }
 
+/// The section about the takeovers that left writes behind, of one service or of all.
+fn left_behind(text: &mut String, paint: Paint, view: &PlatformView, service: Option<&str>) {
+    let problems = view.problems.iter().filter(|it| it.code == ProblemType::WritesLeftBehind);
+    let lines = problems.filter(|it| service.is_none_or(|name| it.about == name)).flat_map(|problem| {
+        let details = problem.details.iter().map(|line| format!("  {}", clean(line)));
+        let next = format!("  next: {}", clean(&problem.command));
+        [paint.tone(Tone::Bad, &clean(&problem.summary))].into_iter().chain(details).chain([next])
+    });
+    section(text, paint, "Problem: writes left behind", lines);
+}
+
 /// A heading with its lines, indented; nothing if there are none.
-fn section(
-    text: &mut String,
-    paint: crate::output::Paint,
-    head: &str,
-    lines: impl IntoIterator<Item = String>,
-) {
+fn section(text: &mut String, paint: Paint, head: &str, lines: impl IntoIterator<Item = String>) {
     let mut lines = lines.into_iter().peekable();
     if lines.peek().is_none() {
         return;

@@ -26,6 +26,7 @@ pub fn platform(view: &PlatformView, paint: Paint) -> String {
     } else {
         text.push_str(&services(view).render(paint));
     }
+    super::left_behind(&mut text, paint, view, None);
     let bad = view.services.iter().filter(|service| !service.health.reasons.is_empty());
     let reasons = bad.flat_map(|service| {
         let head = format!("{}: ", service.name);

@@ -6,6 +6,7 @@ pub mod pin;
 pub mod query;
 pub mod reference;
 pub mod release;
+pub mod volumes;
 
 use std::fmt;
 use std::str::FromStr;

@@ -103,6 +103,9 @@ pub struct HostFacts {
     /// The data directories that it keeps without using them, the newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quarantine: Vec<crate::plan::Quarantined>,
+    /// The volumes that its members have but do not mount. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmounted: Vec<crate::plan::UnmountedVolume>,
 }
 
 impl HostFacts {

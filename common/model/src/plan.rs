@@ -110,6 +110,8 @@ impl HostPlan {
         let setup = self.members.iter().any(|member| member.rendered.has_setup()).then_some(SETUP_FEATURE);
         let inherits = self.members.iter().any(|member| member.inherits.is_some());
         let needed = needed.chain(inherits.then_some(QUARANTINE_FEATURE));
+        let restores = self.members.iter().any(|member| member.restores.is_some());
+        let needed = needed.chain(restores.then_some(KEPT_FILES_FEATURE));
         let ledger = self.members.iter().any(|member| member.rendered.has_ledger()).then_some(LEDGER_FEATURE);
         let idle = self.members.iter().any(|member| member.rendered.options.idle);
         let needed = needed.chain(idle.then_some(COMMANDS_FEATURE));
@@ -148,6 +150,9 @@ pub struct MemberPlan {
     /// returns names itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherits: Option<MemberId>,
+    /// It inherits exactly the directory with this [`Quarantined::since`], whoever owned that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restores: Option<crate::time::Timestamp>,
     /// The content that its image name is pinned to.
     #[serde(default, skip_serializing_if = "MemberImages::is_empty")]
     pub images: MemberImages,

@@ -24,7 +24,10 @@ mod s3;
 pub mod tracing;
 mod writer;
 
-pub use app::{empty_references, one_off_job, schedule_problem, timezone_problem};
+pub use app::{
+    AppVolume, empty_references, mounted_paths, one_off_job, schedule_problem, timezone_problem,
+    volumes as app_volumes,
+};
 pub use job::EXIT as JOB_EXIT;
 pub use writer::IMAGE as WRITER_IMAGE;
 

@@ -60,6 +60,7 @@ impl Leader {
             terminal: None,
             input: true,
             main: false,
+            kept: None,
         };
         if !self.parts.sessions.send(&host, to_agent::Message::Program(start)) {
             return Err(unavailable("is on a host whose agent is not connected"));

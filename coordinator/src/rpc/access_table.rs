@@ -45,6 +45,8 @@ pub const ROWS: &[(&str, Rule)] = &[
     ("/muster.control.v1.Control/RemoveService", ADMINS),
     ("/muster.control.v1.Control/Restore", ADMINS),
     ("/muster.control.v1.Control/KeptData", OPERATORS),
+    ("/muster.control.v1.Control/ReadData", OPERATORS),
+    ("/muster.control.v1.Control/DismissData", OPERATORS),
     ("/muster.control.v1.Control/RecallData", ADMINS),
     ("/muster.control.v1.Control/DiscardData", ADMINS),
     ("/muster.control.v1.Control/Conn", OPERATORS),

@@ -12,6 +12,7 @@ mod host_access;
 mod images;
 mod import;
 mod jobs;
+mod kept_files;
 mod keys;
 mod major_upgrade;
 mod net;
@@ -224,6 +225,7 @@ impl Control for Controls {
     type LogsStream = Lines;
     type ExecStream = Outputs;
     type RunStream = Outputs;
+    type ReadDataStream = Outputs;
     type TunnelStream = tunnel::Frames;
     type AuditStream = Views;
     type SaveSnapshotStream = Snapshot;
@@ -463,6 +465,17 @@ impl Control for Controls {
 
     async fn kept_data(&self, _: Request<pb::KeptDataRequest>) -> Result<Response<pb::View>, Status> {
         Ok(view(&muster_core::query::kept::list(&*self.read().await?)))
+    }
+
+    async fn read_data(&self, request: Request<pb::ReadDataRequest>) -> Result<Response<Outputs>, Status> {
+        self.read_kept(actor(&request)?, access::identity(&request)?.role, request.into_inner()).await
+    }
+
+    async fn dismiss_data(
+        &self,
+        request: Request<pb::DismissDataRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        self.dismiss(actor(&request)?, request.into_inner()).await
     }
 
     async fn recall_data(&self, request: Request<pb::KeptRequest>) -> Result<Response<pb::Started>, Status> {

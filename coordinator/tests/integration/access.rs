@@ -73,7 +73,7 @@ fn expected(method: &str) -> Vec<Role> {
         (
             "muster.control.v1.Control",
             "Exec" | "SetScheduling" | "SteerOperation" | "Conn" | "UpdateImage" | "KeptData" | "Tunnel"
-            | "RequestBackup" | "Run" | "TestNotify",
+            | "RequestBackup" | "Run" | "TestNotify" | "ReadData" | "DismissData",
         ) => vec![Operator, Admin],
         (
             "muster.control.v1.Control",

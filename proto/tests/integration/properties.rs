@@ -32,14 +32,14 @@ macro_rules! readers {
 
 readers! {
     agents: FromAgent ToAgent AgentHello Welcome Beat Ack DownHost PlanUpdate Keepsake NotLeader LogRequest LogChunk ImageOffer
-        ProgramRequest TerminalSize ProgramInput ProgramOutput ProgramEnd
+        ProgramRequest KeptRead TerminalSize ProgramInput ProgramOutput ProgramEnd
         ImagePartRequest ImagePartReply ImageStateRequest ImageStateReply
         TunnelRequest TunnelFrame ImageBuild ImageRequest UploadImageRequest UploadImageReply
         CollectRequest CollectReply MetricsRequest MetricsReply TraceParent TraceParents;
     control: StatusRequest View Caller SpecRequest PlanReply EventsRequest ApplyReport ApplyStep
         LogsRequest LogSelection ExecInput ExecBegin TerminalSize ExecOutput ExecEnd LogData
         SetSchedulingRequest RemoveHostRequest Changed StartOperationRequest Started SteerOperationRequest
-        RestoreRequest KeptDataRequest KeptRequest RequestBackupRequest ImportPlatformRequest
+        RestoreRequest KeptDataRequest KeptRequest ReadDataRequest DismissDataRequest RequestBackupRequest ImportPlatformRequest
         OperationRequest OperationsRequest RemoveServiceRequest ConnRequest SecretsRequest CreateTokenRequest Token
         IssueOperatorRequest OperatorsRequest RevokeRequest Revoked Issued ExplainRequest WhatIfRequest
         CoordinatorsRequest CaRequest RotateCaRequest RemoveCoordinatorRequest SaveSnapshotRequest SnapshotData SettleHostRequest

@@ -12,7 +12,7 @@ use bollard::container::LogOutput;
 use bollard::exec::{CreateExecOptions, StartExecOptions, StartExecResults};
 use bollard::models::{
     ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum,
-    EndpointSettings, EventMessage, EventMessageTypeEnum, NetworkConnectRequest,
+    EndpointSettings, EventMessage, EventMessageTypeEnum, MountPoint, NetworkConnectRequest,
 };
 use bollard::query_parameters::{
     CreateContainerOptions, EventsOptions, InspectContainerOptions, KillContainerOptions,
@@ -38,8 +38,8 @@ use super::networks::engine_network;
 use super::networks::{EngineError as NetworkError, EngineNetwork, NetworkEngine};
 use super::recent::Recent;
 use super::{
-    Call, Change, ContainerRuntime, EngineError, Exited, ImageConfig, Input, LABEL_PLATFORM, NewContainer,
-    Output, Program,
+    Call, Change, ContainerRuntime, EngineError, Exited, ImageConfig, ImageVolume, Input, LABEL_PLATFORM,
+    NewContainer, Output, Program,
 };
 use crate::container::options::check_capabilities;
 use crate::container::profile::{
@@ -325,6 +325,17 @@ impl ContainerRuntime for DockerEngine {
         })
     }
 
+    fn image_volumes<'a>(&'a self, id: &'a str) -> Call<'a, Vec<ImageVolume>> {
+        Box::pin(async move {
+            let inspect = self.client().await?.inspect_container(id, None::<InspectContainerOptions>);
+            match within(READ, inspect).await {
+                Ok(container) => Ok(image_volumes(container)),
+                Err(error) if gone(&error) => Ok(Vec::new()),
+                Err(error) => Err(error),
+            }
+        })
+    }
+
     fn remove<'a>(&'a self, id: &'a str) -> Call<'a, ()> {
         Box::pin(self.take_away(id, false))
     }
@@ -534,6 +545,20 @@ fn read_container(container: ContainerInspectResponse) -> Option<ContainerStatus
             }
         },
     })
+}
+
+/// The named mounts that the agent did not request.
+fn image_volumes(container: ContainerInspectResponse) -> Vec<ImageVolume> {
+    let created = parse_time(container.created.as_deref());
+    let started = parse_time(container.state.and_then(|state| state.started_at).as_deref());
+    let requested = container.host_config.and_then(|config| config.mounts).unwrap_or_default();
+    let volume = |mount: MountPoint| {
+        mount.name.filter(|name| !name.is_empty() && started != Timestamp::default())?;
+        let path =
+            mount.destination.filter(|path| requested.iter().all(|it| it.target.as_ref() != Some(path)))?;
+        Some(ImageVolume { path, source: mount.source?.into(), created, started })
+    };
+    container.mounts.into_iter().flatten().filter_map(volume).collect()
 }
 
 fn addresses(networks: HashMap<String, EndpointSettings>) -> BTreeMap<Name, Ipv4Addr> {

@@ -243,6 +243,7 @@ fn describe(image: ImageInspect) -> LocalImage {
         architecture: content.architecture,
         created: created.map_or(0, time::OffsetDateTime::unix_timestamp),
         digests: Vec::new(),
+        volumes: content.volumes,
     }
 }
 

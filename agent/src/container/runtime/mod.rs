@@ -31,6 +31,7 @@ use futures::stream::BoxStream;
 use muster_model::ids::{Name, TaskId};
 use muster_model::network::Protocol;
 use muster_model::plan::{Limits, StopSpec, Ulimit, UserIds};
+use muster_model::time::Timestamp;
 use tokio::sync::mpsc;
 
 pub use self::docker_logs::{LogEntry, LogRange};
@@ -121,6 +122,19 @@ pub struct ImageConfig {
     pub entrypoint: Vec<String>,
     /// `CMD`.
     pub command: Vec<String>,
+}
+
+/// A volume that Docker created for an image's `VOLUME` without a mount, and deletes with the container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImageVolume {
+    /// Inside.
+    pub path: String,
+    /// On the host.
+    pub source: PathBuf,
+    /// When the container was created. Docker fills the volume from the image right afterwards.
+    pub created: Timestamp,
+    /// When the container was last started.
+    pub started: Timestamp,
 }
 
 /// A path of the host seen inside.
@@ -236,7 +250,11 @@ pub trait ContainerRuntime: Send + Sync {
     fn signal<'a>(&'a self, id: &'a str, signal: &'a str) -> Call<'a, ()>;
     /// Number of its first process on the host.
     fn first_process<'a>(&'a self, id: &'a str) -> Call<'a, u32>;
-    /// Takes a stopped container away; gone already is fine. Its volumes are no business of the engine.
+    /// The volumes that [`Self::remove`] would delete; none if the container is gone or was never started.
+    fn image_volumes<'a>(&'a self, _id: &'a str) -> Call<'a, Vec<ImageVolume>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    /// Removes a stopped container with its [`Self::image_volumes`]; gone already is fine.
     fn remove<'a>(&'a self, id: &'a str) -> Call<'a, ()>;
     /// Puts it into a network.
     fn attach<'a>(&'a self, id: &'a str, network: &'a Name, address: Ipv4Addr) -> Call<'a, ()>;

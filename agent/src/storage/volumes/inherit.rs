@@ -9,10 +9,11 @@ use std::path::Path;
 
 use muster_model::ids::MemberId;
 use muster_model::observed::Refusal;
-use muster_model::plan::{HostPlan, MemberPlan};
+use muster_model::plan::{HostPlan, KeptVolume, MemberPlan};
 use muster_runtime::state_dir::{PRIVATE, write_atomic};
 
-use super::quarantine::subdirectories;
+use super::image_volumes::{ORIGIN, read_origin};
+use super::quarantine::volumes_in;
 use super::{MARKER, Volumes, read_marker};
 use crate::container::profile::data_dir;
 use crate::storage::copy::store::Store;
@@ -28,17 +29,19 @@ impl Volumes {
         let setup = |problem: String| Refusal::Setup { problem };
         let (id, target) = (member.member, self.of(member.member));
         let copy = Store::path(&self.copies, from);
-        if from != id && !target.exists() && copy.exists() {
+        let is_successor = from != id && member.restores.is_none();
+        if is_successor && !target.exists() && copy.exists() {
             self.take_copy(&copy, plan, member, from)
                 .map_err(|error| setup(format!("cannot use the copy of member {from}: {error}")))?;
         }
         if !target.exists() {
-            if self.of(from).exists() {
+            if is_successor && self.of(from).exists() {
                 return Err(setup(format!("waiting until member {from} has released its volumes")));
             }
             let all = self.quarantined(&plan.platform);
-            let of = |owner: MemberId| all.iter().find(|found| found.member == owner && !found.foreign);
-            let Some(found) = of(id).or_else(|| of(from)) else {
+            let fitting = all.iter().filter(|found| found.is_for(id, member.inherits, member.restores));
+            // Its own newest directory, if it has had one.
+            let Some(found) = fitting.min_by_key(|found| found.member != id) else {
                 // A kept member that never had data may never have had a directory.
                 let found = format!("no kept directory of member {from} for {}", member.slot);
                 return if from == id && !member.has_data {
@@ -48,13 +51,13 @@ impl Volumes {
                 };
             };
             let source = self.quarantine.join(found.directory());
-            if found.member != id {
+            if found.member != id && is_successor {
                 is_complete(&source, member)?;
             }
             fs::rename(&source, &target)
                 .map_err(|error| setup(format!("cannot move {}: {error}", source.display())))?;
         }
-        if from == id { Ok(()) } else { self.relabel(plan, member, from).map_err(setup) }
+        self.relabel(plan, member).map_err(setup)
     }
 
     fn take_copy(&self, path: &Path, plan: &HostPlan, member: &MemberPlan, from: MemberId) -> io::Result<()> {
@@ -64,13 +67,10 @@ impl Volumes {
         for (volume, data) in store.volumes()? {
             let (directory, target) =
                 (assembled.join(volume.as_str()), data_dir(&assembled, volume.as_str()));
-            // `relabel` would delete a volume that this revision does not mount.
-            let owner =
-                if member.rendered.volumes.iter().any(|it| it.name == volume) { from } else { member.member };
             let marker = Marker {
                 platform: plan.platform.clone(),
                 slot: member.slot.clone(),
-                member: owner,
+                member: from,
                 volume,
                 system_id: None,
             };
@@ -83,20 +83,49 @@ impl Volumes {
         fs::File::open(&self.members)?.sync_all()
     }
 
-    /// Makes the member the owner of the volumes that it mounts, and deletes its predecessor's scratch space.
-    fn relabel(&self, plan: &HostPlan, member: &MemberPlan, from: MemberId) -> Result<(), String> {
-        for directory in subdirectories(&self.of(member.member)) {
-            let inherited =
-                read_marker(&directory).filter(|it| it.member == from && it.platform == plan.platform);
-            let Some(old) = inherited else { continue };
-            if member.rendered.volumes.iter().any(|volume| volume.name == old.volume) {
-                // Restored content is complete even if it is empty, so the image must not fill it.
-                self.set_seeded(member.member, &old.volume)?;
-                let marker =
-                    Marker { slot: member.slot.clone(), member: member.member, system_id: None, ..old };
-                self.write_marker(member.member, &marker.volume, &marker)?;
-            } else {
-                self.condemn(&directory, &format!("{from}-{}", old.volume))?;
+    /// Makes the member the owner of the volumes in its directory, also of those that it does not mount. Only the scratch space
+    /// of a restore's worker is deleted.
+    fn relabel(&self, plan: &HostPlan, member: &MemberPlan) -> Result<(), String> {
+        let id = member.member;
+        for (mut name, directory) in volumes_in(&self.of(id)) {
+            let (old, origin) = (read_marker(&directory), read_origin(&directory));
+            let is_inherited = |old: &Marker| match member.restores {
+                Some(_) => old.member != id || old.platform != plan.platform,
+                None => {
+                    old.member != id && Some(old.member) == member.inherits && old.platform == plan.platform
+                }
+            };
+            if origin.is_none() && !old.as_ref().is_some_and(is_inherited) {
+                continue;
+            }
+            let kept = KeptVolume { name: name.clone(), image_path: origin.map(|origin| origin.path) };
+            let mounted =
+                member.rendered.volumes.iter().find(|volume| kept.fills(&volume.name, &volume.path));
+            let worker =
+                old.filter(|old| member.restores.is_none() && old.slot.service != member.slot.service);
+            match (mounted, worker) {
+                (None, Some(worker)) => {
+                    self.condemn(&directory, &format!("{}-{name}", worker.member))?;
+                    continue;
+                }
+                (Some(volume), _) if volume.name != name => {
+                    name = volume.name.clone();
+                    fs::rename(&directory, self.of(id).join(name.as_str()))
+                        .map_err(|error| error.to_string())?;
+                }
+                _ => {}
+            }
+            // Restored content is complete even if it is empty, so the image must not fill it.
+            self.set_seeded(id, &name)?;
+            let (platform, slot) = (plan.platform.clone(), member.slot.clone());
+            self.write_marker(
+                id,
+                &name,
+                &Marker { platform, slot, member: id, volume: name.clone(), system_id: None },
+            )?;
+            if kept.image_path.is_some() {
+                fs::remove_file(self.of(id).join(name.as_str()).join(ORIGIN))
+                    .map_err(|error| error.to_string())?;
             }
         }
         Ok(())
@@ -190,6 +219,35 @@ mod tests {
         volumes.purge(&volumes.quarantined(&plan.platform)[0]).unwrap();
         assert!(matches!(volumes.inherit(&plan, &successor), Err(Refusal::VolumeLost { .. })));
         assert!(!volumes.of(successor.member).exists());
+    }
+
+    #[test]
+    fn a_restored_directory_is_the_chosen_one_and_keeps_its_unmounted_volumes() {
+        let (_dir, volumes, plan) = here();
+        let mut old = plan.members[0].clone();
+        old.rendered.volumes.push(VolumeSpec {
+            name: name("extra"),
+            path: "/extra".to_owned(),
+            may_be_empty: true,
+        });
+        let earlier = HostPlan { platform: "another".to_owned(), ..plan.clone() };
+        for (plan, at) in [(&earlier, 5), (&plan, 6), (&plan, 7)] {
+            volumes.prepare(plan, &old, None).unwrap();
+            for volume in ["data", "extra"] {
+                fs::write(data_dir(&volumes.of(old.member), volume).join("rows"), at.to_string()).unwrap();
+            }
+            volumes.put_aside(old.member, Timestamp(at)).unwrap();
+        }
+        for (id, restores, expected) in [(2, Some(5), "5"), (3, Some(6), "6"), (4, None, "7")] {
+            let (member, inherits, restores) = (MemberId(id), Some(old.member), restores.map(Timestamp));
+            let new = MemberPlan { member, inherits, restores, ..plan.members[0].clone() };
+            volumes.inherit(&plan, &new).unwrap();
+            let with_both = MemberPlan { rendered: old.rendered.clone(), ..new };
+            assert_eq!(volumes.check(&plan, &with_both, None).lost, None);
+            for volume in ["data", "extra"] {
+                assert_eq!(volumes.read_file(member, &name(volume), "rows").unwrap(), expected);
+            }
+        }
     }
 
     #[test]

@@ -4,10 +4,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use muster_model::ids::MemberId;
-use muster_model::plan::Quarantined;
+use muster_model::ids::{MemberId, Name};
+use muster_model::plan::{KEPT_VOLUMES_MAX, KeptVolume, Quarantined};
 use muster_model::time::Timestamp;
 
+use super::image_volumes::read_origin;
 use super::{DELETED, Volumes, read_marker};
 
 /// The unit of a file's block count.
@@ -21,10 +22,17 @@ impl Volumes {
             let name = entry.file_name();
             let (member, since) = name.to_str()?.split_once('-')?;
             let (member, since) = (MemberId(member.parse().ok()?), Timestamp(since.parse().ok()?));
-            let marker = subdirectories(&entry.path()).iter().find_map(|volume| read_marker(volume));
+            let all = volumes_in(&entry.path());
+            let marker = all.iter().find_map(|(_, volume)| read_marker(volume));
             let foreign = marker.as_ref().is_none_or(|marker| marker.platform != platform);
-            let found =
-                Quarantined { member, since, slot: marker.map(|marker| marker.slot), foreign, bytes: 0 };
+            let slot =
+                marker.map(|it| it.slot).or_else(|| all.iter().find_map(|(_, it)| read_origin(it)?.slot));
+            let volume = |(name, directory): (Name, PathBuf)| KeptVolume {
+                name,
+                image_path: read_origin(&directory).map(|it| it.path),
+            };
+            let volumes = all.into_iter().take(KEPT_VOLUMES_MAX).map(volume).collect();
+            let found = Quarantined { member, since, slot, foreign, bytes: 0, volumes };
             (name.to_str() == Some(&found.directory())).then_some(found)
         };
         let mut all: Vec<Quarantined> =
@@ -36,17 +44,7 @@ impl Volumes {
     /// The disk space that a directory takes. Links are not followed.
     #[must_use]
     pub fn measure(&self, found: &Quarantined) -> u64 {
-        let (mut bytes, mut open) = (0, vec![self.quarantine.join(found.directory())]);
-        while let Some(directory) = open.pop() {
-            for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-                let Ok(metadata) = entry.metadata() else { continue };
-                bytes += metadata.blocks() * BLOCK;
-                if metadata.is_dir() {
-                    open.push(entry.path());
-                }
-            }
-        }
-        bytes
+        disk_usage(self.quarantine.join(found.directory()))
     }
 
     /// Marks a directory as deleted; [`Self::clear`] frees its space.
@@ -63,7 +61,29 @@ impl Volumes {
     }
 }
 
-pub(super) fn subdirectories(directory: &Path) -> Vec<PathBuf> {
+pub(super) fn disk_usage(root: PathBuf) -> u64 {
+    let (mut bytes, mut open) = (0, vec![root]);
+    while let Some(directory) = open.pop() {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            let Ok(metadata) = entry.metadata() else { continue };
+            bytes += metadata.blocks() * BLOCK;
+            if metadata.is_dir() {
+                open.push(entry.path());
+            }
+        }
+    }
+    bytes
+}
+
+/// The volumes in a member's directory, by name, each with the directory that has its marker and its data.
+pub(super) fn volumes_in(directory: &Path) -> Vec<(Name, PathBuf)> {
+    let named = |path: PathBuf| Some((Name::new(path.file_name()?.to_str()?).ok()?, path));
+    let mut all: Vec<_> = subdirectories(directory).into_iter().filter_map(named).collect();
+    all.sort();
+    all
+}
+
+fn subdirectories(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries
         .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))

@@ -119,6 +119,7 @@ fn member() -> MemberPlan {
         unguarded: false,
         has_data: false,
         inherits: None,
+        restores: None,
         images: Default::default(),
         watchdog: None,
         hash: Default::default(),

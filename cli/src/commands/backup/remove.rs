@@ -14,7 +14,8 @@ pub async fn run(app: &App, service: &Name, lineage: &str) -> Result<Exit> {
     let (client, shown) = (app.client()?, clean(lineage));
     let question = format!("Permanently DELETE all backups of {service} in lineage {shown}?");
     app.agree(Care::Destructive(service.as_str()), &question)?;
-    let request = KeptRequest { caller: client.caller(), id: format!("{service}@{lineage}") };
+    let request =
+        KeptRequest { caller: client.caller(), id: format!("{service}@{lineage}"), ..KeptRequest::default() };
     client.call(PATIENCE, async |mut control| control.discard_data(request.clone()).await).await?;
     match app.console.is_json() {
         true => app.console.json(&serde_json::json!({ "service": service, "lineage": lineage }))?,

@@ -1,6 +1,6 @@
 //! `muster cp`: copies files with the member's own `tar`. Docker's archive API cannot reach a tmpfs such as `/tmp`.
 
-mod extract;
+pub(super) mod extract;
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use muster_model::ids::Name;
+use muster_model::image::volumes;
 use muster_model::spec::{BuildSpec, deployed_image};
 use muster_model::view::HistoryView;
 use muster_proto::control::{DeployRequest, DeployedImage};
@@ -25,6 +26,7 @@ use crate::args::DeployArgs;
 use crate::client::{Client, PATIENCE, WATCHING};
 use crate::console::Console;
 use crate::exit::{self, Exit, Failure};
+use crate::output::clean;
 
 /// Digits of an image's fingerprint in its tag. Docker's ID would not do: with BuildKit's attestations, each build has a new one.
 const TAG_LEN: usize = 12;
@@ -33,6 +35,11 @@ pub async fn run(app: &App, args: &DeployArgs) -> Result<Exit> {
     let (client, console) = (app.client()?, &app.console);
     let (mut images, mut sent_bytes) = (BTreeMap::new(), 0);
     for (name, history, built) in prepare(&client, console, args).await? {
+        for path in
+            history.mounts.iter().flat_map(|mounts| volumes::unmounted(&built.image.config.volumes, mounts))
+        {
+            console.note(format!("warning: {}", clean(&volumes::warning(&name, &path))));
+        }
         let tag: String =
             built.image.config.fingerprint().trim_start_matches("sha256:").chars().take(TAG_LEN).collect();
         let image = deployed_image(&name, &tag);

@@ -328,6 +328,7 @@ impl Control for Fake {
     type AuditStream = Many<View>;
     type ExecStream = Many<ExecOutput>;
     type RunStream = Many<ExecOutput>;
+    type ReadDataStream = Many<ExecOutput>;
     type TunnelStream = Many<TunnelOutput>;
 
     async fn status(&self, request: Request<StatusRequest>) -> Answer<View> {
@@ -617,6 +618,17 @@ impl Control for Fake {
 
     async fn kept_data(&self, _: Request<muster_proto::control::KeptDataRequest>) -> Answer<View> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
+    }
+
+    async fn read_data(
+        &self,
+        _: Request<muster_proto::control::ReadDataRequest>,
+    ) -> Answer<Many<ExecOutput>> {
+        Err(Status::unimplemented("as a coordinator before 0.4.0"))
+    }
+
+    async fn dismiss_data(&self, _: Request<muster_proto::control::DismissDataRequest>) -> Answer<Changed> {
+        Err(Status::unimplemented("as a coordinator before 0.4.0"))
     }
 
     async fn recall_data(&self, _: Request<muster_proto::control::KeptRequest>) -> Answer<Started> {

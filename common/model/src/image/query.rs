@@ -73,6 +73,9 @@ pub struct LocalImage {
     pub created: i64,
     /// Manifest digests under which registries serve it.
     pub digests: Vec<String>,
+    /// Its `VOLUME` paths; empty for agents before 0.4.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
 }
 
 /// What a name stands for on a host.
@@ -132,6 +135,12 @@ pub struct ImagePlan {
     /// Services that follow a tag whose lookup failed: an apply would leave them at their old content. `warnings` has the causes.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unchecked: BTreeSet<Name>,
+    /// The lines of `warnings` about an image's `VOLUME` that its app does not mount.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmounted: Vec<String>,
+    /// An app has an image that no host has yet, so `unmounted` may be incomplete.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unknown_volumes: bool,
     /// Other things that the operator should know.
     pub warnings: Vec<String>,
     /// Why the spec cannot be applied now.

@@ -3,12 +3,16 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{MemberId, Slot};
+use crate::ids::{MemberId, Name, Slot};
 use crate::time::Timestamp;
 
 /// The agent feature that reports the quarantine, deletes from it, and applies [`super::MemberPlan::inherits`].
 pub const QUARANTINE_FEATURE: &str = "quarantine";
-/// The most directories that a host reports; the newest come first.
+/// The agent feature that reports kept volumes by name, reads their files, and applies [`super::MemberPlan::restores`].
+pub const KEPT_FILES_FEATURE: &str = "kept-files";
+/// The most volumes that are reported of one directory.
+pub const KEPT_VOLUMES_MAX: usize = 32;
+/// The most directories that a host reports. The newest come first, but those with an image's volumes after all others.
 pub const QUARANTINED_MAX: usize = 200;
 
 /// One directory in the quarantine.
@@ -20,10 +24,52 @@ pub struct Quarantined {
     pub since: Timestamp,
     /// The member's slot, if a marker file names it.
     pub slot: Option<Slot>,
-    /// No marker file names this platform, so `member` is not one of its numbers.
+    /// It is not the data directory of this platform's `member`: it is of another platform, or has an image's volumes.
     pub foreign: bool,
     /// The disk space that it takes; 0 until it has been measured.
     pub bytes: u64,
+    /// Its volumes. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<KeptVolume>,
+}
+
+/// One volume in a directory of the quarantine.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+pub struct KeptVolume {
+    /// Its name.
+    pub name: Name,
+    /// The path in the container, if it was an image's `VOLUME` that the spec did not mount.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_path: Option<String>,
+}
+
+impl KeptVolume {
+    /// Whether a restore makes it the content of the volume with this name and path.
+    #[must_use]
+    pub fn fills(&self, name: &Name, path: &str) -> bool {
+        self.image_path.as_ref().map_or(self.name == *name, |own| own == path)
+    }
+}
+
+/// A volume with data that stays with its member, although the member no longer mounts it.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+pub struct UnmountedVolume {
+    /// The member.
+    pub member: MemberId,
+    /// The volume.
+    pub name: Name,
+    /// Since when, by the host's clock.
+    pub since: Timestamp,
+    /// The disk space that it takes; 0 until it has been measured.
+    pub bytes: u64,
+}
+
+impl UnmountedVolume {
+    /// Its name among the kept data of its host.
+    #[must_use]
+    pub fn label(&self) -> String {
+        format!("m{}-{}", self.member, self.name)
+    }
 }
 
 impl Quarantined {
@@ -31,6 +77,16 @@ impl Quarantined {
     #[must_use]
     pub fn directory(&self) -> String {
         format!("{}-{}", self.member, self.since.0)
+    }
+
+    /// Whether the member `id` takes it as its volumes. The other arguments are those of [`super::MemberPlan`].
+    #[must_use]
+    pub fn is_for(&self, id: MemberId, inherits: Option<MemberId>, restores: Option<Timestamp>) -> bool {
+        inherits.is_some_and(|from| {
+            let is_source =
+                self.member == from && restores.map_or(!self.foreign, |since| since == self.since);
+            is_source || self.member == id && !self.foreign
+        })
     }
 }
 

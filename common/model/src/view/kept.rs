@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::BackupInfo;
-use crate::ids::Name;
+use crate::ids::{Name, Slot};
 use crate::time::Timestamp;
 
 /// Why data was kept.
@@ -19,6 +19,8 @@ pub enum KeptReason {
     Upgrade,
     /// Other kept data was brought back in its place.
     Recall,
+    /// A volume that its member no longer mounts.
+    Unmounted,
     /// A directory that belongs to no set, such as that of a replaced member.
     #[serde(other)]
     Leftover,
@@ -33,12 +35,13 @@ impl KeptReason {
             Self::Restore => "restore",
             Self::Upgrade => "upgrade",
             Self::Recall => "recall",
+            Self::Unmounted => "unmounted",
             Self::Leftover => "leftover",
         }
     }
 }
 
-/// A kept set, or one directory that belongs to none.
+/// A kept set, a directory that belongs to none, or an unmounted volume.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct KeptView {
     /// The set's number, or `HOST/DIRECTORY`.
@@ -57,8 +60,59 @@ pub struct KeptView {
     pub hosts: Vec<Name>,
     /// The disk space that it takes on all hosts, as far as they have reported it.
     pub bytes: u64,
-    /// Whether it can be brought back. A leftover directory can only be deleted.
+    /// Whether `muster data restore` can bring it back to its service.
     pub restorable: bool,
+    /// The members whose data it is.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub slots: Vec<Slot>,
+    /// Its volumes, as far as the hosts have reported them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<Name>,
+    /// What else is known about its origin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+}
+
+/// The most files in one [`KeptFiles`].
+pub const KEPT_FILES_MAX: usize = 10_000;
+
+/// The files below a path of kept data.
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+pub struct KeptFiles {
+    /// Sorted by path.
+    pub files: Vec<KeptFile>,
+    /// There are more; the deepest ones were left out.
+    pub truncated: bool,
+}
+
+/// One file, directory or link in kept data.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+pub struct KeptFile {
+    /// Its volume's name, followed by its path in the volume.
+    pub path: String,
+    /// What it is.
+    pub kind: KeptFileKind,
+    /// The length of a regular file.
+    pub bytes: u64,
+    /// When it was last written.
+    pub modified: Timestamp,
+    /// The target of a symbolic link.
+    pub target: Option<String>,
+}
+
+/// The type of a [`KeptFile`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum KeptFileKind {
+    /// A regular file.
+    File,
+    /// A directory.
+    Directory,
+    /// A symbolic link.
+    Link,
+    /// A socket, pipe or device, which is not copied.
+    #[serde(other)]
+    Special,
 }
 
 /// The result of the operations `restore` and `recall`.

@@ -66,6 +66,9 @@ pub struct HistoryView {
     pub deployable: bool,
     /// The hosts that may run its members and are up, each with its architecture.
     pub hosts: BTreeMap<Name, String>,
+    /// The paths at which an app's containers have a mount; absent before 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mounts: Option<Vec<String>>,
 }
 
 /// What a rollback would do.

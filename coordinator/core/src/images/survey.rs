@@ -38,6 +38,16 @@ impl Survey {
         self.images().find(|image| image.fingerprint == fingerprint).map(local)
     }
 
+    /// The `VOLUME` paths of this content, if a host has it.
+    #[must_use]
+    pub fn volumes(&self, content: &Content) -> Option<&[String]> {
+        let id = content.id()?;
+        let copies =
+            self.images().filter(|image| image.fingerprint == id || image.digests.iter().any(|it| it == id));
+        // An older agent reports none.
+        copies.map(|image| image.volumes.as_slice()).max_by_key(|paths| paths.len())
+    }
+
     /// Whether a host is known to have content.
     #[must_use]
     pub fn holds(&self, host: &HostId, fingerprint: &str) -> bool {

@@ -86,6 +86,7 @@ fn survey(state: &State, image: &str, hosts: &[(Option<char>, Option<char>)]) ->
             architecture: "amd64".to_owned(),
             created: 0,
             digests: Vec::new(),
+            volumes: Vec::new(),
         };
         let container = |digit| MemberImage { image: image.to_owned(), fingerprint: id(digit) };
         let inventory = Inventory {
@@ -411,4 +412,23 @@ fn format_3_is_read_and_written_without_loss() {
     for line in lines.split(|byte| *byte == b'\n') {
         assert_eq!(encode_command(&decode_command(line).unwrap()), line);
     }
+}
+
+#[test]
+fn a_volume_of_the_image_that_the_spec_does_not_mount_is_named() {
+    let mut world = running_web(3);
+    pin_all(&mut world, &local('a'));
+    assert!(reviewed(&world, &survey(&world.state, APP, &[]), &Ok(pulled('b'))).has_unknown_volumes);
+    let mut survey = survey(&world.state, APP, &[(Some('b'), Some('a'))]);
+    for image in survey.0.values_mut().flat_map(|inventory| &mut inventory.images) {
+        image.volumes =
+            vec!["/tmp".to_owned(), if image.fingerprint == id('a') { "/old" } else { "/data" }.to_owned()];
+    }
+    let plan = reviewed(&world, &survey, &Ok(local('b')));
+    let is_named =
+        |new: &String, old: &String| new.contains("`VOLUME /data`") && old.contains("the files at /old");
+    assert!(
+        matches!(&plan.unmounted[..], [new, old] if is_named(new, old) && plan.warnings.contains(new)),
+        "{plan:?}"
+    );
 }

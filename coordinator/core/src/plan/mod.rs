@@ -157,6 +157,7 @@ impl<'a> Plans<'a> {
             discard: discarded(state, host),
             purge: state.purges.get(host).into_iter().flatten().copied().collect(),
             inherits: active.iter().filter_map(|(id, member)| Some((*id, member.inherits?))).collect(),
+            restores: active.iter().filter_map(|(id, member)| Some((*id, member.restores?))).collect(),
             tasks: tasks.map(|row| &row.task).collect(),
             secrets: self.secrets,
             images: images.filter(|(_, images)| !images.is_empty()).collect(),
@@ -194,6 +195,8 @@ struct Outline<'a> {
     purge: Vec<muster_model::plan::Purge>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     inherits: Vec<(MemberId, MemberId)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    restores: Vec<(MemberId, muster_model::time::Timestamp)>,
     tasks: Vec<&'a Task>,
     secrets: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -285,6 +288,7 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
         restarts: member.restarts,
         has_data: member.has_data,
         inherits: member.inherits,
+        restores: member.restores,
         images: images::of_member(state, member),
         watchdog: watchdog::of(state, member),
         hash: Once::default(),

@@ -75,6 +75,7 @@ pub fn plan(
     excluded(&after, spec, &mut view);
     taken_back(state, spec, &mut view);
     view.warnings.extend(costs(state, spec));
+    view.warnings.extend(super::data_review::warnings(state, &after));
     view.warnings.extend(crate::kinds::tracing::warning(spec));
     places.deferred.iter().for_each(|deferred| super::phases::note(&mut view, deferred));
     super::sizing::review(&after, spec, &mut view);

@@ -28,12 +28,12 @@ pub fn review(state: &State, after: &State, spec: &PlatformSpec, view: &mut Plan
     }
 }
 
-/// The members that lose their slot.
+/// The members without data that lose their slot. `data_review` names the others.
 fn leaving(state: &State, after: &State, name: &Name) -> Vec<String> {
-    let gone = state.members_of(name).into_values().filter(|(id, _)| !after.members.contains_key(id));
+    let members = state.members_of(name).into_values();
+    let gone = members.filter(|(id, member)| !after.members.contains_key(id) && !member.has_data);
     let line = |member: &Member| {
-        let data = if member.has_data { ", and its data quarantined there" } else { "" };
-        format!("{} will be removed from host {}{data}", member.slot, state.host_name(&member.host))
+        format!("{} will be removed from host {}", member.slot, state.host_name(&member.host))
     };
     gone.map(|(_, member)| line(member)).collect()
 }

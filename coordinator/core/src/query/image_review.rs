@@ -6,13 +6,15 @@ use muster_model::ids::Name;
 use muster_model::image::pin::{Content, ImageProblem, PINS_FEATURE};
 use muster_model::image::query::{ImagePlan, Pin};
 use muster_model::image::reference::Reference;
-use muster_model::spec::PlatformSpec;
+use muster_model::image::volumes;
+use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::time::Timestamp;
 use muster_model::view::ChangeView;
 use muster_spec::Places;
 
 use crate::images::pinning::running;
 use crate::images::{Need, Survey, needs};
+use crate::kinds::mounted_paths;
 use crate::query::dry_run::trial;
 use crate::state::State;
 
@@ -122,6 +124,10 @@ pub fn review(
             (Some(_), _) => {}
         }
     }
+    for one in all.iter().filter(|one| follows_tag(spec, &one.need.service)) {
+        review_volumes(state, survey, spec, one, &mut plan);
+    }
+    plan.warnings.extend(plan.unmounted.clone());
     let pulls = all.iter().any(|one| matches!(one.found, Ok(Content::Registry { .. })));
     if let Some(hosts) = old_agents(state).filter(|_| pulls || !plan.missing.is_empty()) {
         plan.warnings.push(format!(
@@ -129,6 +135,26 @@ pub fn review(
         ));
     }
     plan
+}
+
+/// Names the `VOLUME` paths that an app is not going to mount, and those whose files its next container loses.
+fn review_volumes(state: &State, survey: &Survey, spec: &PlatformSpec, one: &Reviewed, plan: &mut ImagePlan) {
+    let name = &one.need.service;
+    let unmounted = |spec: Option<&ServiceSpec>, content: Option<&Content>| {
+        Some(volumes::unmounted(survey.volumes(content?)?, &mounted_paths(spec?)?))
+    };
+    let next = unmounted(spec.services.get(name), one.found.as_ref().ok().or(one.need.pinned.as_ref()));
+    plan.has_unknown_volumes |= next.is_none();
+    plan.unmounted.extend(next.iter().flatten().map(|path| volumes::warning(name, path)));
+    let present =
+        state.services.get(name).and_then(|row| unmounted(Some(&row.spec), row.content_at(row.revision)));
+    for path in present.iter().flatten().filter(|path| next.as_ref().is_none_or(|next| !next.contains(path)))
+    {
+        plan.unmounted.push(format!(
+            "{name}: the files at {path} are in no volume of the spec, so its new containers start without them; they go to \
+             kept data (`muster data ls`), and `muster data restore` puts them into a volume at that path"
+        ));
+    }
 }
 
 /// Each release publishes new content, but upgrading Muster must restart nothing.

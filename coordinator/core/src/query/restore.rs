@@ -202,14 +202,14 @@ pub fn is_misplaced(state: &State, id: &str) -> bool {
     set.is_some_and(|set| is_in_place(state, set).is_err())
 }
 
-fn supported(state: &State) -> Result<&PlatformSpec, Reason> {
+pub(super) fn supported(state: &State) -> Result<&PlatformSpec, Reason> {
     if let Some(host) = state.hosts.values().find(|host| lacks(host, QUARANTINE_FEATURE)) {
         return Err(agent_too_old(&host.name));
     }
     state.spec().map(|spec| &**spec).filter(|_| state.pins_images()).ok_or_else(needs_upgrade)
 }
 
-fn is_free(state: &State, name: &Name, row: &Service, kind: &OperationKind) -> Result<(), Reason> {
+pub(super) fn is_free(state: &State, name: &Name, row: &Service, kind: &OperationKind) -> Result<(), Reason> {
     if let Some(parent) = &row.parent {
         return Err(of_child(name, &parent.owner));
     }

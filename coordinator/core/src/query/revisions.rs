@@ -26,6 +26,7 @@ pub fn history(state: &State, name: &Name, row: &Service) -> HistoryView {
         held: row.is_held(),
         deployable: row.spec.is_deployable(),
         hosts: hosts.map(|host| (host.name.clone(), host.facts.architecture.clone())).collect(),
+        mounts: crate::kinds::mounted_paths(&row.spec),
     }
 }
 
@@ -127,6 +128,7 @@ pub fn rollback(
     }
     view.changes.iter_mut().for_each(|change| "~".clone_into(&mut change.mark));
     view.notes = notes(state, name, row, to, scope);
+    view.notes.extend(super::data_review::of_rollback(state, name, &spec));
     Ok(view)
 }
 

@@ -38,7 +38,7 @@ pub use operations::rollout::held_updates;
 pub use operations::step::Turn;
 pub use operations::step::since_led;
 pub use operations::stop::refusal as request_refusal;
-pub use operations::swap::capacity::check as swap_capacity;
+pub use operations::swap::capacity::{check as swap_capacity, place as swap_placement};
 pub use operations::swap::recalled_spec;
 pub use operations::swap::stop::unreachable as unreachable_hosts;
 pub use operations::switchover::refusal as role_refusal;

@@ -56,6 +56,10 @@ pub fn begin(state: &mut State, beginning: &Beginning, lost: &BTreeSet<HostId>) 
         host.inventory = (!lost.contains(id)).then(Vec::new);
         host.version = meta.index;
     }
+    // A member that has run has taken its volumes. If they are in the quarantine now, it has been replaced since, and they are stale.
+    for member in state.members.values_mut().filter(|member| member.last_start.is_some()) {
+        (member.inherits, member.restores) = (None, None);
+    }
     let reason = super::reason::control_plane_recovered(&beginning.how, beginning.incarnation);
     record(state, meta, "root on a coordinator", "platform", &reason);
     true

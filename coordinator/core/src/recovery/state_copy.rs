@@ -177,6 +177,7 @@ fn host_row(host: &Host) -> Host {
     let facts = HostFacts {
         images: Vec::new(),
         quarantine: Vec::new(),
+        unmounted: Vec::new(),
         disk_free_percent: 0,
         ..(*host.facts).clone()
     };

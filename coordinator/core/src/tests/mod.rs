@@ -42,6 +42,7 @@ mod identity;
 mod impairments;
 mod jenkins;
 mod jobs;
+mod kept_data;
 mod leaving;
 mod lineages;
 mod links;
@@ -98,6 +99,7 @@ mod stopped;
 mod stops;
 mod surge;
 mod trace_stores;
+mod volume_edits;
 mod what_if;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -78,8 +78,14 @@ impl World {
         for (host, row) in self.state.hosts.clone() {
             let members = self.state.kept.values().flat_map(|set| &set.members);
             let members = members.filter(|(_, member)| member.host == host).map(|(id, _)| *id);
-            let entry =
-                |member| Quarantined { member, since: Timestamp(7), slot: None, foreign: false, bytes: 100 };
+            let entry = |member| Quarantined {
+                member,
+                since: Timestamp(7),
+                slot: None,
+                foreign: false,
+                bytes: 100,
+                volumes: Vec::new(),
+            };
             let quarantine = members.chain(leftover.filter(|_| host == host_id(1))).map(entry).collect();
             let facts = Arc::new(HostFacts { quarantine, ..(*row.facts).clone() });
             let (boot, engine) = (row.boot.unwrap(), row.engine);

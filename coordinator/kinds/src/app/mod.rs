@@ -4,6 +4,7 @@
 mod container_tests;
 mod jobs;
 mod literal_secrets;
+mod mounts;
 mod oidc;
 mod probe;
 mod reason;
@@ -27,6 +28,8 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
 pub use self::jobs::{one_off_job, schedule_problem, timezone_problem};
+pub use self::mounts::{mounted_paths, volumes};
+pub use self::settings::AppVolume;
 use self::settings::{AppProbe, Settings};
 pub use self::unresolved::empty_references;
 use muster_model::reason::Reason;
@@ -244,23 +247,5 @@ impl Configurable for App {
 
     fn warnings(&self, spec: &ServiceSpec) -> Vec<String> {
         unresolved::warnings(spec)
-    }
-
-    fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
-        let (present, written) = (Settings::of(present), Settings::of(written));
-        let leave = present.replicas.saturating_sub(written.replicas);
-        let line =
-            || format!("{name}: {leave} members will be removed, and their data quarantined on their hosts");
-        let aside =
-            (leave > 0 && !written.host.per_host && present.own_volumes().next().is_some()).then(line);
-        // A volume is known by its name: under another one it begins empty.
-        let left = present.own_volumes().filter(|old| written.own_volumes().all(|new| new.name != old.name));
-        let unused = left.map(|old| {
-            format!(
-                "{name}: volume `{}` will no longer be mounted; its data stays on the host, unused",
-                old.name
-            )
-        });
-        aside.into_iter().chain(unused).collect()
     }
 }

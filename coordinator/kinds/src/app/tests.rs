@@ -117,14 +117,6 @@ fn a_used_service_with_connection_strings_is_not_called_names() {
 }
 
 #[test]
-fn a_volume_that_is_renamed_is_told_to_be_left_behind() {
-    let told = |new: &str| App.costs(&name("it"), &spec(FULL), &spec(&FULL.replace(r#""name":"data""#, new)));
-    let line = "it: volume `data` will no longer be mounted; its data stays on the host, unused";
-    assert_eq!(told(r#""name":"files""#), [line]);
-    assert_eq!(told(r#""name":"data""#), Vec::<String>::new());
-}
-
-#[test]
 fn its_probe_makes_it_ready() {
     let seen = |ok| App.interpret(&spec(FULL), &running("it", 1, 1, &[("ready", ok, json!(""))])).ready;
     assert!(seen(true) && !seen(false));

@@ -268,8 +268,4 @@ impl Configurable for Catalog {
         let logins = Settings::of(spec).uses.iter().filter(|using| using.user.is_some());
         logins.map(|using| using.service.clone()).chain(App.requires(spec)).collect()
     }
-
-    fn costs(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
-        App.costs(name, present, written)
-    }
 }

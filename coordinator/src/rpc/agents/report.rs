@@ -38,7 +38,7 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
     cut(&mut facts, NAME_LEN_MAX);
     report.facts = serde_json::from_value(facts)?;
     report.facts.images.truncate(IMAGES_MAX);
-    report.facts.quarantine.truncate(muster_model::plan::QUARANTINED_MAX);
+    limit_kept_data(&mut report, state);
     report.facts.features.truncate(super::FEATURES_MAX);
     report.facts.shut_out.truncate(SHUT_OUT_MAX);
     report.facts.floating.truncate(SHUT_OUT_MAX);
@@ -49,6 +49,17 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
     }
     judge_key(&mut report, state, host);
     Ok(report)
+}
+
+/// A coordinator of 0.3 would not store the volumes.
+fn limit_kept_data(report: &mut Report, state: &State) {
+    use muster_model::plan::{KEPT_VOLUMES_MAX, QUARANTINED_MAX};
+    let is_stored = state.format >= muster_core::state::format::FORMAT_5;
+    report.facts.quarantine.truncate(QUARANTINED_MAX);
+    report.facts.unmounted.truncate(if is_stored { QUARANTINED_MAX } else { 0 });
+    for found in &mut report.facts.quarantine {
+        found.volumes.truncate(if is_stored { KEPT_VOLUMES_MAX } else { 0 });
+    }
 }
 
 /// The bytes of the longest string literal, which is never shorter than its value.

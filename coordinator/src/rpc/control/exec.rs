@@ -57,13 +57,22 @@ impl Controls {
         let action = format!("exec in {}: {words}", begin.slot);
         self.propose(actor, None, CommandKind::Audit { action }).await?;
         let line = start(&self.parts, member, &host, pb::ExecBegin { run: None, ..begin }).await?;
+        Ok(self.relay(from, line))
+    }
+
+    /// Connects the operator's input to the agent, and returns the agent's output.
+    pub(super) fn relay(
+        &self,
+        from: impl Stream<Item = Result<pb::ExecInput, Status>> + Unpin + Send + 'static,
+        line: ExecStreams,
+    ) -> Response<Outputs> {
         let (to, out) = mpsc::channel(QUEUE);
         let stop = self.parts.tasks.token();
         self.parts.tasks.spawn("program", OnError::Log, async move {
             stop.run_until_cancelled(join(from, line.from, line.to, to)).await;
             Ok::<(), Infallible>(())
         });
-        Ok(Response::new(Box::pin(ReceiverStream::new(out))))
+        Response::new(Box::pin(ReceiverStream::new(out)))
     }
 }
 
@@ -79,15 +88,25 @@ pub(super) async fn start(
     host: &HostId,
     begin: pb::ExecBegin,
 ) -> Result<ExecStreams, Status> {
-    let mut expected = parts.programs.expect(host);
     let request = ProgramRequest {
-        request: expected.number,
         member: member.0,
         argv: begin.argv,
         terminal: begin.terminal.map(size),
         input: begin.input,
         main: begin.run.is_some(),
+        ..ProgramRequest::default()
     };
+    send(parts, host, request).await
+}
+
+/// Sends a request to a host's agent, and waits for its call.
+pub(super) async fn send(
+    parts: &Parts,
+    host: &HostId,
+    request: ProgramRequest,
+) -> Result<ExecStreams, Status> {
+    let mut expected = parts.programs.expect(host);
+    let request = ProgramRequest { request: expected.number, ..request };
     if !parts.sessions.send(host, to_agent::Message::Program(request)) {
         return Err(not_connected(&parts.replica.state(), host));
     }

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use muster_core::query::kept;
 use muster_core::query::restore::{self, Accepted, Request};
 use muster_core::query::spec_file::Options;
+use muster_core::query::{kept, kept_directory};
 use muster_core::state::State;
 use muster_core::state::command::{CommandKind, Reply};
 use muster_model::backup::Source;
+use muster_model::ids::Slot;
+use muster_model::reason::Reason;
 use muster_model::view::Diagnostic;
 use muster_proto::control as pb;
 use muster_spec::{Parsed, Places, plain};
@@ -61,6 +63,17 @@ impl Controls {
             return Ok(started(&reply, String::new()));
         }
         let (id, mut state) = (kept_id(&request.id)?, state);
+        let into = optional_slot("into", &request.into)?;
+        if id.contains('/') {
+            let what = kept_directory::recall(&state, id, into, request.allow_empty);
+            let what = what.map_err(|why| kept_error("bring the data back", id, &why))?;
+            return Ok(started(&self.propose(actor, request.caller, what).await?, String::new()));
+        }
+        if into.is_some() {
+            return Err(Status::invalid_argument(
+                "into: a set can only return to the members that it came from",
+            ));
+        }
         for _ in 0..REPORT_POLLS {
             if !restore::is_misplaced(&state, id) {
                 break;
@@ -84,6 +97,21 @@ impl Controls {
         }
         let what = deletion(&state, &request.id)?;
         let reply = self.propose(actor, request.caller, what).await?;
+        Ok(Response::new(pb::Changed { index: reply.index.0 }))
+    }
+
+    pub(super) async fn dismiss(
+        &self,
+        actor: String,
+        request: pb::DismissDataRequest,
+    ) -> Result<Response<pb::Changed>, Status> {
+        let service = name("service", &request.service)?;
+        if self.read().await?.format < muster_core::state::format::FORMAT_5 {
+            return Err(Status::failed_precondition(
+                "this needs Muster 0.4.0 on every coordinator: run `muster upgrade`",
+            ));
+        }
+        let reply = self.propose(actor, request.caller, CommandKind::DismissLeftBehind { service }).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
     }
 
@@ -131,8 +159,17 @@ fn deletion(state: &State, id: &str) -> Result<CommandKind, Status> {
         let command = restore::discard_lineage(state, name("service", service)?, lineage);
         return command.map_err(|why| errors::refused("delete the backups", &why));
     }
-    let unknown = || Status::not_found(format!("there is no kept data `{id}`; see `muster data ls`"));
-    kept::discard(state, kept_id(id)?).ok_or_else(unknown)
+    kept::discard(state, kept_id(id)?).map_err(|why| kept_error("delete the data", id, &why))
+}
+
+/// The error of an action on the kept data with this id.
+pub(super) fn kept_error(action: &str, id: &str, why: &Reason) -> Status {
+    if *why == kept::unknown(id) { Status::not_found(why.to_string()) } else { errors::refused(action, why) }
+}
+
+pub(super) fn optional_slot(field: &str, text: &str) -> Result<Option<Slot>, Status> {
+    let slot = (!text.is_empty()).then(|| text.parse()).transpose();
+    slot.map_err(|_| Status::invalid_argument(format!("{field}: write SERVICE/N, such as wiki/1")))
 }
 
 fn started(reply: &Reply, advice: String) -> Response<pb::Started> {
@@ -153,7 +190,7 @@ fn is_id(text: &str) -> bool {
         && text.chars().all(is_allowed)
 }
 
-fn kept_id(id: &str) -> Result<&str, Status> {
+pub(super) fn kept_id(id: &str) -> Result<&str, Status> {
     let valid = id.splitn(2, '/').all(is_id);
     valid
         .then_some(id)

@@ -191,12 +191,13 @@ pub fn facts(
     let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
     of_present_boot(host, boot)?;
     let was = (host.engine.0, host.conditions.clone());
-    host.facts = Arc::clone(facts);
+    let earlier = std::mem::replace(&mut host.facts, Arc::clone(facts));
     host.engine = engine;
     host.conditions = conditions.to_vec();
     host.version = meta.index;
     let name = host.name.to_string();
     super::kept::forget_purged(state, id);
+    super::kept::announce_image_volumes(state, &name, &earlier.quarantine, &facts.quarantine, meta);
     if was.0 != engine.0 {
         let text = if engine.0 { reason::docker_responding() } else { reason::docker_stopped_responding() };
         event(state, meta, &name, &text);

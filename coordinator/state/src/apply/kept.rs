@@ -3,24 +3,27 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use muster_model::ids::{HostId, MemberId, Name};
-use muster_model::plan::Purge;
+use muster_model::ids::{HostId, MemberId, Name, OperationId};
+use muster_model::plan::{Purge, Quarantined};
 use muster_model::view::KeptReason;
 
-use super::{Refusal, acts, event, platform, unfit, unknown};
+use super::{Refusal, acts, event, left_behind, operation, platform, unfit, unknown};
 use crate::state::command::LogMeta;
 use crate::state::{
-    KEPT_MAX, KeptSet, Member, OperationKind, Phase, SecretRow, Service, State, secret_is_of,
+    DirectoryRecall, KEPT_MAX, KeptSet, Member, OperationKind, Phase, SecretRow, Service, State, secret_is_of,
 };
 
 muster_model::reasons! {
     "data-kept" fn data_kept(set: u64) => "its data is kept as set {set}";
     "data-returned" fn data_returned(set: u64) => "kept set {set} is in use again";
     "data-discarded" fn data_discarded(what: &str) => "deleting {what}";
+    "image-volume-kept" fn image_volume_kept(path: &str, id: &str) =>
+        "the files of its previous container at {path}, a VOLUME of its image that was not mounted, are kept as {id}; see `muster data ls`";
     "kept-set-in-use" fn set_in_use(set: u64, operation: u64) =>
         "kept set {set} is needed by operation {operation}; wait for it, or run `muster op cancel {operation}`";
     "directory-in-use" fn directory_in_use(member: MemberId) =>
         "the directory of member {member} belongs to a kept set or is about to be used; see `muster data ls`";
+    "recall-spec-changed" fn spec_changed(service: &Name) => "the spec of {service} has just changed; run the command again";
     "kept-slot-taken" fn slot_taken(service: &Name) => "{service} still has members";
 }
 
@@ -46,12 +49,78 @@ pub fn keep(state: &mut State, root: &Name, set: u64, reason: KeptReason, meta: 
             .collect(),
         members: planned.map(|(id, row)| (id, kept_member(id, row))).collect(),
         secrets: secrets.map(|(name, row)| (name.clone(), row.clone())).collect(),
+        partial: false,
     };
-    state.kept.insert(set, Arc::new(kept));
+    insert(state, set, kept);
+    event(state, meta, root.as_str(), &data_kept(set));
+}
+
+fn insert(state: &mut State, id: u64, set: KeptSet) {
+    state.kept.insert(id, Arc::new(set));
     if state.kept.len() > KEPT_MAX {
         state.kept.pop_first();
     }
-    event(state, meta, root.as_str(), &data_kept(set));
+}
+
+/// Makes a directory a partial set with the service's present settings, and starts its recall: both or neither.
+pub fn recall_directory(
+    state: &mut State,
+    recall: &DirectoryRecall,
+    actor: &str,
+    meta: LogMeta,
+) -> Result<OperationId, Refusal> {
+    let DirectoryRecall { slot, host, addresses, .. } = recall;
+    let (service, purge) = (&slot.service, Purge { member: recall.member, since: Some(recall.since) });
+    let found = free_directory(state, host, purge)?;
+    if state.purges.get(host).is_some_and(|all| all.iter().any(|purge| purge.selects(&found))) {
+        return Err(unknown("directory of member", found.member));
+    }
+    let row = kept_service(state, service).ok_or_else(|| unknown("service", service))?;
+    if row.revision != recall.revision {
+        return Err(unfit(&spec_changed(service)));
+    }
+    let mut next = state.clone();
+    acts::take_blocks(&mut next, host, &recall.blocks)?;
+    acts::refuse_taken(&next, host, &state.host_name(host), addresses)?;
+    let member = Member {
+        addresses: addresses.clone(),
+        parked: true,
+        has_data: true,
+        inherits: Some(found.member),
+        restores: Some(found.since),
+        ..Member::placed(slot.clone(), host.clone(), false, meta.at)
+    };
+    let set = KeptSet {
+        service: service.clone(),
+        reason: KeptReason::Leftover,
+        at: found.since,
+        services: [(service.clone(), row)].into(),
+        members: [(next.next_member, member)].into(),
+        secrets: BTreeMap::new(),
+        partial: true,
+    };
+    // The set takes a number that no operation gets.
+    (next.next_member, next.next_operation) = (next.next_member.next(), next.next_operation.next());
+    let number = next.next_operation.0;
+    insert(&mut next, number, set);
+    let id = operation::start(&mut next, service, &OperationKind::Recall { set: number }, actor, meta)?;
+    *state = next;
+    Ok(id)
+}
+
+/// Takes the members in the other slots out of the set that the recall of a partial set has just created.
+fn unaffected(state: &mut State, partial: &KeptSet) -> BTreeMap<MemberId, Member> {
+    let Some(id) = state.holder(&partial.service).map(|(id, _)| id.0) else { return BTreeMap::new() };
+    let Some(replaced) = state.kept.get_mut(&id).map(Arc::make_mut) else { return BTreeMap::new() };
+    let is_replaced = |row: &Member| partial.members.values().any(|new| new.slot == row.slot);
+    let others: BTreeMap<MemberId, Member>;
+    (replaced.members, others) =
+        std::mem::take(&mut replaced.members).into_iter().partition(|(_, row)| is_replaced(row));
+    replaced.partial = true;
+    if replaced.members.is_empty() {
+        state.kept.remove(&id);
+    }
+    others
 }
 
 fn kept_service(state: &State, name: &Name) -> Option<Service> {
@@ -71,6 +140,7 @@ fn kept_member(id: MemberId, row: &Member) -> Member {
         parked: true,
         has_data: row.has_data,
         inherits: row.inherits.or(Some(id)),
+        restores: row.restores,
         ..Member::placed(row.slot.clone(), row.host.clone(), row.joins_existing, row.placed_at)
     }
 }
@@ -95,9 +165,13 @@ pub fn bring_back(state: &mut State, root: &Name, id: u64, meta: LogMeta) -> Res
         }
         state.services.insert(name.clone(), row);
     }
-    for (member, row) in &set.members {
+    let others = if set.partial { unaffected(state, &set) } else { BTreeMap::new() };
+    for (member, row) in set.members.iter().chain(&others) {
         // The slot of a member whose host was removed is filled like any other empty slot.
         let Some(host) = state.hosts.get(&row.host).map(|host| host.name.to_string()) else { continue };
+        if let Some(source) = source_of(state, row) {
+            left_behind::resolve(state, &row.host, &source);
+        }
         // Its row is still there if its host has been down since it was retired.
         state.members.remove(*member);
         acts::refuse_taken(state, &row.host, &host, &row.addresses)?;
@@ -106,6 +180,12 @@ pub fn bring_back(state: &mut State, root: &Name, id: u64, meta: LogMeta) -> Res
     restore_secrets(state, &set.secrets, meta);
     event(state, meta, root.as_str(), &data_returned(id));
     Ok(())
+}
+
+/// The directory that was restored into a member, while it is still in the quarantine.
+fn source_of(state: &State, member: &Member) -> Option<Quarantined> {
+    let purge = Purge { member: member.inherits?, since: Some(member.restores?) };
+    state.hosts.get(&member.host)?.facts.quarantine.iter().find(|found| purge.selects(found)).cloned()
 }
 
 /// Hosts learn of a changed value by its version, so that never goes back.
@@ -137,6 +217,9 @@ pub fn discard(state: &mut State, id: u64, meta: LogMeta) -> Result<(), Refusal>
         if state.hosts.contains_key(&row.host) {
             state.purges.entry(row.host.clone()).or_default().insert(Purge { member: *member, since: None });
         }
+        if let Some(source) = source_of(state, row) {
+            purge_directory(state, &row.host, &source);
+        }
     }
     event(state, meta, set.service.as_str(), &data_discarded(&format!("kept set {id}")));
     Ok(())
@@ -144,16 +227,50 @@ pub fn discard(state: &mut State, id: u64, meta: LogMeta) -> Result<(), Refusal>
 
 /// Has a host delete a directory that belongs to no set.
 pub fn discard_directory(state: &mut State, id: &HostId, purge: Purge, meta: LogMeta) -> Result<(), Refusal> {
+    let found = free_directory(state, id, purge)?;
+    let (name, what) = (state.host_name(id), format!("the kept directory {}", found.directory()));
+    purge_directory(state, id, &found);
+    event(state, meta, &name, &data_discarded(&what));
+    Ok(())
+}
+
+fn purge_directory(state: &mut State, id: &HostId, found: &Quarantined) {
+    state
+        .purges
+        .entry(id.clone())
+        .or_default()
+        .insert(Purge { member: found.member, since: Some(found.since) });
+    left_behind::resolve(state, id, found);
+}
+
+/// The one directory that `purge` selects, if no set or member needs it.
+fn free_directory(state: &State, id: &HostId, purge: Purge) -> Result<Quarantined, Refusal> {
     let host = state.hosts.get(id).ok_or_else(|| unknown("host", id))?;
     let found = host.facts.quarantine.iter().find(|found| purge.since.is_some() && purge.selects(found));
     let found = found.ok_or_else(|| unknown("directory of member", purge.member))?;
     if state.needs_directory(id, found) {
         return Err(unfit(&directory_in_use(found.member)));
     }
-    let (name, what) = (host.name.to_string(), format!("the kept directory {}", found.directory()));
-    state.purges.entry(id.clone()).or_default().insert(purge);
-    event(state, meta, &name, &data_discarded(&what));
-    Ok(())
+    Ok(found.clone())
+}
+
+/// Adds an event for each image's volume that is new in a host's quarantine. A restart has no plan that would say so.
+pub fn announce_image_volumes(
+    state: &mut State,
+    host: &str,
+    before: &[Quarantined],
+    now: &[Quarantined],
+    meta: LogMeta,
+) {
+    for found in now
+        .iter()
+        .filter(|found| before.iter().all(|old| (old.member, old.since) != (found.member, found.since)))
+    {
+        for path in found.volumes.iter().filter_map(|volume| volume.image_path.as_deref()) {
+            let about = found.slot.as_ref().map_or_else(|| host.to_owned(), ToString::to_string);
+            event(state, meta, &about, &image_volume_kept(path, &format!("{host}/{}", found.directory())));
+        }
+    }
 }
 
 /// Forgets the deletions that a host has carried out, according to its facts.

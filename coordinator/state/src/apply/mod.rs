@@ -18,6 +18,7 @@ mod host;
 mod images;
 mod job;
 mod kept;
+mod left_behind;
 mod notifications;
 mod observe;
 mod operation;
@@ -172,6 +173,10 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::AddForRestore(new) => return swap::add(state, new, actor, meta).map(started),
         Kind::DiscardKept { set } => kept::discard(state, *set, meta)?,
         Kind::DiscardDirectory { host, purge } => kept::discard_directory(state, host, *purge, meta)?,
+        Kind::RecallDirectory(recall) => {
+            return kept::recall_directory(state, recall, actor, meta).map(started);
+        }
+        Kind::DismissLeftBehind { service } => left_behind::dismiss(state, service, meta)?,
         Kind::DrillSchedule(change) => drill_schedule::change(state, change, meta)?,
         Kind::Notify(change) => notifications::change(state, change),
         Kind::RunJob { service } => job::request(state, service, meta)?,

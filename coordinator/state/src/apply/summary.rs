@@ -86,6 +86,12 @@ pub fn of(what: &Kind) -> String {
         Kind::DiscardDirectory { host, purge } => {
             format!("delete the kept directory of member {} on host {host}", purge.member)
         }
+        Kind::RecallDirectory(it) => {
+            format!("restore the kept directory of member {} on host {} into {}", it.member, it.host, it.slot)
+        }
+        Kind::DismissLeftBehind { service } => {
+            format!("dismiss the writes that service {service} left behind")
+        }
         Kind::Notify(_) => "update notifications".to_owned(),
         Kind::DrillSchedule(change) => format!("step of scheduled drill {}", change.name),
         Kind::RunJob { service } => format!("run job {service}"),

@@ -64,5 +64,6 @@ pub fn take_over(
     (new.inherits, new.resumes) = (Some(from), revision);
     let about = new.slot.to_string();
     event(state, meta, &about, &note);
+    super::left_behind::record(state, from, meta);
     Ok(())
 }

@@ -411,6 +411,13 @@ pub enum CommandKind {
         /// The directory.
         purge: muster_model::plan::Purge,
     },
+    /// Makes a quarantined directory a kept set, and starts its recall. Only in state format 5.
+    RecallDirectory(Box<super::DirectoryRecall>),
+    /// Forgets that the takeovers of a service left writes behind. Only in state format 5.
+    DismissLeftBehind {
+        /// The service, which may have been removed.
+        service: Name,
+    },
     /// Plans, starts, skips or records a scheduled drill. Only in state format 3.
     DrillSchedule(Box<super::drill_schedule::ScheduleChange>),
     /// Records problems, messages and their delivery. Only in state format 4.

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use muster_model::ids::{HostId, MemberId, Name};
+use muster_model::ids::{HostId, MemberId, Name, Revision, Slot};
 use muster_model::plan::{Attachment, Quarantined};
 use muster_model::time::Timestamp;
 use muster_model::view::KeptReason;
 use serde::{Deserialize, Serialize};
 
+use super::command::NewBlock;
 use super::{Member, SecretRow, Service, State, SwapStep};
 use crate::model::backup::KIND;
 
@@ -29,6 +30,51 @@ pub struct KeptSet {
     pub members: BTreeMap<MemberId, Member>,
     /// Their passwords, which the data contains.
     pub secrets: BTreeMap<String, SecretRow>,
+    /// It has only some slots of an app. When it is brought back, the others keep their data. Only in state format 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
+}
+
+/// A takeover from a copy that was not sealed: the replaced member may have acknowledged writes that its successor lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftBehind {
+    /// The slot.
+    pub slot: Slot,
+    /// The host of the replaced member.
+    pub host: HostId,
+    /// Its name, which is still needed after its removal.
+    pub host_name: String,
+    /// The instant that the copy showed.
+    pub from: Timestamp,
+    /// The takeover.
+    pub until: Timestamp,
+}
+
+impl LeftBehind {
+    /// Whether this directory has the writes of the replaced member `id`.
+    #[must_use]
+    pub fn is_in(&self, id: MemberId, host: &HostId, found: &Quarantined) -> bool {
+        self.host == *host && found.member == id && !found.foreign
+    }
+}
+
+/// The restore of a quarantined directory into one slot of an app.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct DirectoryRecall {
+    /// The slot.
+    pub slot: Slot,
+    /// The revision of its service whose volumes were checked.
+    pub revision: Revision,
+    /// The host that has the directory.
+    pub host: HostId,
+    /// [`Quarantined::member`].
+    pub member: MemberId,
+    /// [`Quarantined::since`].
+    pub since: Timestamp,
+    /// The addresses of the new member.
+    pub addresses: Vec<Attachment>,
+    /// The blocks that they need.
+    pub blocks: Vec<NewBlock>,
 }
 
 impl State {
@@ -54,17 +100,18 @@ impl State {
     #[must_use]
     pub fn needs_directory(&self, host: &HostId, found: &Quarantined) -> bool {
         let takes = |id: &MemberId, member: &Member| {
-            member.host == *host && member.inherits.is_some_and(|from| [from, *id].contains(&found.member))
+            member.host == *host && found.is_for(*id, member.inherits, member.restores)
         };
         let mut kept = self.kept.values().flat_map(|set| &set.members);
         let mut steps = self.operations.values().filter_map(super::Operation::swap_step);
         let is_staged = |step: &SwapStep| match step {
-            SwapStep::Replace { staged } => staged.iter().any(|it| it.member == found.member),
+            SwapStep::Replace { staged } => {
+                !found.foreign && staged.iter().any(|it| it.member == found.member)
+            }
             _ => false,
         };
-        !found.foreign
-            && (kept.any(|(id, member)| takes(id, member))
-                || self.members_on(host).any(|(id, member)| member.is_planned() && takes(&id, member))
-                || steps.any(is_staged))
+        kept.any(|(id, member)| takes(id, member))
+            || self.members_on(host).any(|(id, member)| member.is_planned() && takes(&id, member))
+            || steps.any(is_staged)
     }
 }

@@ -155,6 +155,9 @@ pub struct Member {
     /// See [`muster_model::plan::MemberPlan::inherits`]. Only in state format 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherits: Option<MemberId>,
+    /// See [`muster_model::plan::MemberPlan::restores`]. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restores: Option<Timestamp>,
     /// The revision at which it starts, because its volumes are a copy that this revision wrote. Only in state format 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumes: Option<Revision>,
@@ -204,6 +207,7 @@ impl Member {
             restarts: 0,
             has_data: false,
             inherits: None,
+            restores: None,
             resumes: None,
             copy: None,
             observed: None,

@@ -56,7 +56,7 @@ pub use fence::{Fence, FenceChange, FenceStage, FenceTimes};
 pub use history::{Creation, History, RevisionRecord};
 pub use host::{Host, Impaired, Liveness, Silence};
 pub use job::{JobChange, JobResult, JobRun, JobState, NextRun, RunEnd, Trigger};
-pub use kept::{KEPT_MAX, KeptSet};
+pub use kept::{DirectoryRecall, KEPT_MAX, KeptSet, LeftBehind};
 pub use member::{Drain, DrainChange, Member, Phase, Rendering, Start};
 pub use members::Members;
 pub use operation::{
@@ -149,6 +149,9 @@ pub struct State {
     /// Kept data, by the number of the operation that kept it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub kept: BTreeMap<u64, Arc<KeptSet>>,
+    /// The takeovers that left writes behind and have not been dismissed, by the member that was replaced. Only in state format 5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub left_behind: BTreeMap<MemberId, LeftBehind>,
     /// What each host is still to delete from its quarantine.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub purges: BTreeMap<HostId, BTreeSet<muster_model::plan::Purge>>,

@@ -91,6 +91,7 @@ fn told() -> [to_agent::Message; 8] {
             terminal: Some(TerminalSize { rows: 50, columns: 132 }),
             input: true,
             main: false,
+            kept: None,
         }),
     ]
 }

@@ -290,7 +290,7 @@ fn backups() -> [Example; 6] {
             empty: true,
         }),
         Example::of(KeptDataRequest {}),
-        Example::of(KeptRequest { caller: caller(), id: "3".into() }),
+        Example::of(KeptRequest { caller: caller(), id: "3".into(), ..KeptRequest::default() }),
         Example::of(ImportPlatformRequest { caller: caller(), step: b"{}".to_vec().into() }),
     ]
 }

@@ -8,6 +8,7 @@ mod control;
 mod deploys;
 mod example;
 mod identity;
+mod kept;
 mod layers;
 mod monitoring;
 mod raft;
@@ -40,13 +41,14 @@ struct Landed {
 
 /// Examples for each format of each package, the first format first. A later one has only messages with what is new;
 /// in those of earlier formats a new field has its default.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 9] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 10] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("builds", vec![builds::first()]),
         ("control", vec![control::first(), control::second(), control::third()]),
         ("deploys", vec![deploys::first()]),
         ("identity", vec![identity::first(), identity::second()]),
+        ("kept", vec![kept::first()]),
         ("layers", vec![layers::first()]),
         ("monitoring", vec![monitoring::first()]),
         ("raft", vec![raft::first(), raft::second()]),

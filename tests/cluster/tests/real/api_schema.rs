@@ -40,6 +40,7 @@ fn generate() -> Value {
         OperationView => "rpc.Operation",
         Vec<OperationView> => "rpc.Operations cli.op-ls cli.drill-ls",
         Vec<KeptView> => "rpc.KeptData cli.data-ls",
+        muster_model::view::KeptFiles => "rpc.ReadData.list cli.data-files",
         Vec<ConnView> => "rpc.Conn",
         ConnDetails => "rpc.Conn.details",
         Vec<SecretView> => "rpc.Secrets cli.secret-ls",

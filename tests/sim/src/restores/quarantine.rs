@@ -14,7 +14,7 @@ use crate::host::{FakeHost, Volume};
 pub type Quarantine = BTreeMap<MemberId, Volume>;
 
 fn entry(member: MemberId) -> Quarantined {
-    Quarantined { member, since: Timestamp(0), slot: None, foreign: false, bytes: 0 }
+    Quarantined { member, since: Timestamp(0), slot: None, foreign: false, bytes: 0, volumes: Vec::new() }
 }
 
 impl FakeHost {

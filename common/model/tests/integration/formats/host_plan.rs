@@ -257,6 +257,7 @@ fn member(member: u64, run: Run, rendered: Rendered) -> MemberPlan {
         restarts: 3,
         has_data: true,
         inherits: None,
+        restores: None,
         images: Default::default(),
         watchdog: None,
         hash: Once::default(),

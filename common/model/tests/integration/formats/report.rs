@@ -126,6 +126,7 @@ pub fn with_pins() -> Report {
         slot: Some(muster_model::ids::Slot { service: name("pg-main"), index: 1 }),
         foreign: false,
         bytes: 4_096,
+        volumes: Vec::new(),
     }];
     let why = Refusal::ImageMissing { image: "shop:1".to_owned(), detail: "pulling, 40 %".to_owned() };
     let refusals = [

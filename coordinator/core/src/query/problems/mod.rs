@@ -1,6 +1,7 @@
 //! What is broken, since when and why. The console shows this list, and notifications report its changes.
 
 mod hosts;
+mod left_behind;
 mod recovery;
 mod services;
 
@@ -21,6 +22,7 @@ pub fn all(state: &State, view: &PlatformView, outside: &Outside) -> Vec<Problem
         view.operations.iter().filter(|operation| operation.state == OperationState::NeedsOperator);
     problems.extend(operations.map(|operation| paused(state, operation)));
     problems.extend(recovery::all(state, view, outside));
+    problems.extend(left_behind::all(state));
     // For a crash loop or a full disk, only its notification records a start.
     for problem in &mut problems {
         let announced = state.notifications.open.get(&problem.id).and_then(|open| open.problem.since);
