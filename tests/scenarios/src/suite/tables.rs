@@ -39,6 +39,7 @@ pub(super) const TABLES: &[Table] = &[
     Table { scenarios: s::apps::commands::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: s::apps::jobs::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: s::apps::changes::SCENARIOS, prepare: s::gateway::prepare },
+    Table { scenarios: s::apps::kept_data::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::apps::secrets::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::apps::real::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: s::site::SCENARIOS, prepare: s::gateway::prepare },

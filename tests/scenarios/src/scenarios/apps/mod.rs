@@ -6,6 +6,7 @@ pub mod deploy;
 pub mod image_layers;
 pub mod images;
 pub mod jobs;
+pub mod kept_data;
 pub mod platform;
 pub mod real;
 pub mod registry;
