@@ -69,6 +69,7 @@ pub fn take_over(
     (new.inherits, new.resumes, new.origin) = (Some(from), revision, origin);
     let about = new.slot.to_string();
     event(state, meta, &about, &note);
+    super::left_behind::record(state, from, meta);
     Ok(())
 }
 

@@ -8,6 +8,7 @@ mod control;
 mod deploys;
 mod example;
 mod identity;
+mod kept;
 mod layers;
 mod monitoring;
 mod outages;
@@ -48,6 +49,7 @@ fn packages() -> [(&'static str, Vec<Vec<Example>>); 10] {
         ("control", vec![control::first(), control::second(), control::third()]),
         ("deploys", vec![deploys::first()]),
         ("identity", vec![identity::first(), identity::second()]),
+        ("kept", vec![kept::first()]),
         ("layers", vec![layers::first()]),
         ("monitoring", vec![monitoring::first()]),
         ("outages", vec![outages::first()]),
