@@ -72,6 +72,8 @@ RUN set -eu; \
     find /tmp -maxdepth 1 -name '*.utf8' -exec localedef --add-to-archive {} +; \
     ldconfig; \
     if find /usr/lib/postgresql -type f \( -perm -u+x -o -name '*.so' \) -exec ldd {} + | grep 'not found'; then exit 1; fi
+# The server uses the system's time zones. From Debian 13, names such as US/Eastern are in a package of their own.
+RUN apt-get -y --no-install-recommends install $(apt-cache pkgnames tzdata)
 # Restore the package sources, and remove caches and set-uid bits.
 RUN set -eu; \
     mv /tmp/debian.sources /etc/apt/sources.list.d/; \
