@@ -15,6 +15,7 @@ KINDS = HERE.parents[1] / "coordinator/kinds/src"
 GOLDEN = HERE.parent / "golden"
 PREFIX = "/muster/test/db/"
 UID = 5432
+EXTENSIONS = {"extensions.py": "launcher.py", "rewind.py": "rewind.py"}
 PASSWORD = "password"
 ROLES = f"""CREATE ROLE app LOGIN PASSWORD '{PASSWORD}'; CREATE ROLE muster_probe LOGIN CONNECTION LIMIT 4 PASSWORD '{PASSWORD}';
 CREATE TABLE ledger (entry text PRIMARY KEY); GRANT ALL ON ledger TO app;"""
@@ -53,7 +54,7 @@ class Member:
                            for source, rule in (("local", "trust"), ("host", "127.0.0.0/8 scram-sha-256"))],
             },
         }
-        extensions = {"extensions.py": (KINDS / "postgres/launcher.py").read_text()} if lab.is_extended else {}
+        extensions = {name: (KINDS / "postgres" / source).read_text() for name, source in EXTENSIONS.items() if lab.is_extended}
         files = lab.files({**extensions, "patroni.yml": json.dumps(config), "launcher.py": (HERE / "launcher.py").read_text(),
                            "secrets/probe": PASSWORD, "secrets/restapi": PASSWORD})
         mounts = {"/muster:ro": files, "/data": lab.directory(UID), "/hooks": self.hooks}

@@ -12,6 +12,7 @@ class Relay:
 
     def __init__(self, host: str, target: Address) -> None:
         self.target, self.is_cut, self.drops_responses = target, False, False
+        self.response_bytes = 0
         self.listener = socket.create_server((host, 0))
         self.address = f"{host}:{self.listener.getsockname()[1]}"
         self.sockets: set[socket.socket] = set()
@@ -53,6 +54,7 @@ class Relay:
         with contextlib.suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while (data := origin.recv(1 << 16)) and not self.is_cut:
+                self.response_bytes += is_response * len(data)
                 if not (is_response and self.drops_responses):
                     target.sendall(data)
         self._end(origin)

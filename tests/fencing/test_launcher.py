@@ -1,4 +1,4 @@
-"""The extensions of Patroni. Each test also runs without them, where it shows the loss that they prevent."""
+"""The extensions of Patroni. Each test also runs without them, where it shows the loss or the cost that they prevent."""
 import subprocess
 import time
 
@@ -65,6 +65,34 @@ class Extended(Cluster):
         wait("the promotion", self.standby.is_primary, 60)
         slots = self.standby.sql("SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'")
         self.assertEqual(slots, "" if self.is_extended else "reports")
+
+    def test_a_rewind_after_repeated_failovers(self) -> None:
+        # With the switches, pg_wal has `wal_keep_size`, and the last checkpoint is some segments before the divergence.
+        switch = ("SELECT pg_current_xact_id()", "SELECT pg_switch_wal()")
+        self.leader.sql(*switch * 5, "CHECKPOINT", *switch * 3)
+        copied = []
+        for number in range(3):
+            old, new = self.leader, self.standby
+            old.sql(f"INSERT INTO ledger VALUES ('kept-{number}')")
+            old.hold("sync")
+            self.cut_peers()
+            old.sql("SET synchronous_commit = local", f"INSERT INTO ledger VALUES ('lost-{number}')")
+            docker("kill", old.container)
+            old.let_go("sync")
+            self.delete_leader_key()
+            wait("the promotion", new.is_primary, 60)
+            before = new.database_link.response_bytes
+            for member in (old, new):
+                member.database_link.restore()
+                member.rest_link.restore()
+            docker("start", old.container)
+            self.leader, self.standby = new, old
+            self.await_standby()
+            copied.append((new.database_link.response_bytes - before) >> 20)
+            self.assertEqual(old.rows(), {f"kept-{earlier}" for earlier in range(number + 1)})
+            self.assertEqual(old.logs().count("pg_rewind exit code=0"), number // 2 + 1)
+            self.assertEqual(docker("exec", old.container, "ls", "/data").split(), ["pgdata"])
+        self.assertEqual([mib < 24 for mib in copied], [self.is_extended] * 3, f"MiB copied: {copied}")
 
 
 class Unmodified(Extended):

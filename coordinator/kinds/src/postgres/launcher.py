@@ -1,9 +1,10 @@
-"""Runs Patroni in this process, with subclasses of four of its classes: launcher.py PROGRAM CONFIG.
+"""Runs Patroni in this process, with subclasses of five of its classes: launcher.py PROGRAM CONFIG.
 
 The subclasses depend on Patroni's internals, so any other release line runs unmodified.
 """
 # mypy: disable-error-code="import-not-found, misc"
 import contextlib
+import importlib
 import json
 import logging
 import os
@@ -161,7 +162,9 @@ class RestApiHandler(patroni.api.RestApiHandler):
 def extend() -> None:
     patroni.postgresql.STOP_POLLING_INTERVAL = POLL_SECONDS
     patroni.postgresql.ConfigHandler, patroni.postgresql.Postgresql = ConfigHandler, Postgresql
-    patroni.ha.Ha = Ha
+    # Python's isolated mode leaves this directory out of the path.
+    sys.path.append(str(Path(__file__).parent))
+    patroni.ha.Ha, patroni.ha.Rewind = Ha, importlib.import_module("rewind").Rewind
     # The inherited handler refers to its own name, which therefore cannot be replaced.
     patroni.api.RestApiServer.finish_request = lambda server, request, client: RestApiHandler(request, client, server)
 

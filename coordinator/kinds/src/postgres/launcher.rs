@@ -6,6 +6,7 @@ use crate::kind::correction::Part;
 use crate::kind::{Correction, parts};
 
 const PATH: &str = "/muster/launcher.py";
+const REWIND_PATH: &str = "/muster/rewind.py";
 
 pub const CORRECTION: Correction = Correction {
     code: "postgres-launcher",
@@ -14,9 +15,18 @@ pub const CORRECTION: Correction = Correction {
     parts: &[Part::Command, Part::File(PATH)],
 };
 
+pub const REWIND_CORRECTION: Correction = Correction {
+    code: "postgres-rewind",
+    summary: "A former primary rejoins in seconds, because pg_rewind copies only the WAL that it needs",
+    is_in: |rendered| rendered.files.iter().any(|file| file.path == REWIND_PATH),
+    parts: &[Part::File(PATH), Part::File(REWIND_PATH)],
+};
+
 pub fn add_to(rendered: &mut Rendered) {
     // Patroni and its configuration are the last two words; a shell may precede them.
     let program = rendered.command.len().saturating_sub(2);
     rendered.command.splice(program..program, ["/opt/patroni/bin/python", "-I", PATH].map(str::to_owned));
-    rendered.files.push(parts::file(PATH, include_str!("launcher.py").to_owned(), 0o444, OnChange::Restart));
+    for (path, text) in [(PATH, include_str!("launcher.py")), (REWIND_PATH, include_str!("rewind.py"))] {
+        rendered.files.push(parts::file(path, text.to_owned(), 0o444, OnChange::Restart));
+    }
 }

@@ -14,6 +14,9 @@ use crate::witnesses::Witnesses;
 /// Longest time until a service is whole again after a drill.
 const WHOLE: Duration = Duration::from_secs(120);
 
+/// The longest time from the fault until the former primary is a ready replica. Each run adds a failover.
+const REJOINED_MS: u64 = 20_000;
+
 /// Drills by agents alone.
 pub const KILL_REPLICA: Scenario = Scenario {
     name: "kill-replica",
@@ -89,6 +92,8 @@ pub fn kill_primary(platform: &Platform) -> Result<Value> {
     let file = file(platform, "kill-primary", body)?;
     let report = report(platform, &["--yes", "drill", "run", &file])?;
     let samples = judge(&report, 15_000, 500)?;
+    let healthy = report["healthy_after_ms"].as_u64().context("the service did not become healthy")?;
+    ensure!(healthy <= REJOINED_MS, "healthy after {healthy} ms, at most {REJOINED_MS} ms: {report}");
     platform.wait_healthy(platform.settings.service.as_str(), WHOLE)?;
     Ok(samples)
 }
