@@ -38,10 +38,14 @@ class Member:
         self.lab, self.volume, self.link, self.lineage = lab, volume, Link(), lineage
         lab.addCleanup(self.link.cut)
         self.socket = f"/sockets/{uuid.uuid4().hex[:6]}"
-        self.name = lab.start(lab.recipe, UID, {"/data": volume, "/muster:ro": KIND, "/sockets": lab.sockets}, "sleep", "infinity")
-        repository = self.link.repository(lab.path)
-        self.sidecar = lab.container(lab.recipe, "postgres", uid=UID, mounts={"/data": volume}, volumes={"data": "/data"}, repository=repository)
-        self.sidecar.assign(lineage=lineage)
+        self.name = lab.start(lab.recipe, UID, {"/data": volume, "/muster:ro": KIND, "/sockets": lab.sockets}, "sleep", "infinity",
+                              options=[f"--tmpfs=/run/postgresql:size=1m,uid={UID},gid={UID}"])
+        self.start_sidecar()
+
+    def start_sidecar(self):
+        self.sidecar = self.lab.container(self.lab.recipe, "postgres", uid=UID, mounts={"/data": self.volume}, volumes={"data": "/data"},
+                                          repository=self.link.repository(self.lab.path), engine={"tails": self.lab.tails})
+        self.sidecar.assign(lineage=self.lineage)
 
     def shell(self, script, text=None):
         return docker("exec", "-i", "--env=PGDATA=/data/pgdata", "--env=PGHOST=/data", self.name, "sh", "-ec", script, text=text).strip()
@@ -92,6 +96,12 @@ class Member:
         waiting = "find /data/pgdata/pg_wal/archive_status -name '*.ready'; find /data/spool -name '0*'"
         wait("an empty spool", lambda: self.shell(waiting) == "", 90)
 
+    def archive_tail(self):
+        """Archives everything that was written, as a restore requests it."""
+        flush = now_ms()
+        self.sidecar.assign(lineage=self.lineage, flush=flush)
+        self.archive("the tail", lambda archive: (archive["archived_to"] or 0) >= flush)
+
     def back_up(self, **work):
         """Returns when the backup's window has begun."""
         backup = self.sidecar.order(backup_work(**work), lineage=self.lineage)["backup"]
@@ -101,6 +111,7 @@ class Member:
 
 class PostgresLab(Lab):
     version = "17"
+    tails = True
 
     def setUp(self):
         super().setUp()
@@ -137,6 +148,10 @@ class PostgresLab(Lab):
 
     def refused(self, worker, *target, **origin):
         return worker.order(stage_work(source(*target, **origin)), expect="failed")["error"]["code"]
+
+    def segments(self):
+        """The paths of the complete WAL segments, oldest first."""
+        return sorted(path for path in self.objects("/archive/") if path.endswith(".zst"))
 
     def inventory(self):
         if not hasattr(self, "reader"):

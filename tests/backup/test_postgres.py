@@ -42,7 +42,7 @@ class MainPath(PostgresLab):
             new.archive("a request for a backup", lambda archive: archive["needs_backup"] and not archive["gap_since"])
         third.write("f")
         worker = self.worker()
-        # Nothing has ended the segment with these writes, so the restore depends on the flush.
+        # No tail has these writes yet, so the restore depends on the flush.
         flush = {"flush": now_ms()}
         third.sidecar.assign(**flush)
         self.assertEqual(self.restored(worker, after_last, assignment=flush), list("abcde"))
@@ -331,7 +331,7 @@ class Restore(PostgresLab):
         self.assertEqual(self.refused(self.worker("40m")), "not-enough-disk")
         self.assertEqual(self.refused(self.worker(engine={"version": "15"})), "version-mismatch")
         self.assertEqual(self.refused(self.worker(secrets={"secrets/key": "another"})), "backup-damaged")
-        segments = sorted(self.objects("/archive/main/17-1/"))
+        segments = self.segments()
         for segment in (segments[-1], segments[-2]):
             self.damage(segment)
             self.assertEqual(self.refused(worker), "backup-damaged")
@@ -352,7 +352,7 @@ class Restore(PostgresLab):
         member.drain()
         worker = self.worker()
         self.assertEqual(self.restored(worker), entries)
-        self.damage(sorted(self.objects("/archive/main/17-1/"))[-4])
+        self.damage(self.segments()[-4])
         self.assertEqual(self.refused(worker), "backup-damaged")
 
     def test_verification_finds_a_damaged_page_of_the_source(self):
@@ -366,16 +366,31 @@ class Restore(PostgresLab):
     def test_the_documented_restore_without_muster(self):
         member = self.primary()
         member.back_up()
-        target = datetime.fromtimestamp((member.write("a") + 1) / 1000, UTC).isoformat(" ")
-        member.write("after")
+        in_segment = member.write("a")
+        member.write("b", switch=True)
         member.drain()
-        section = (KIND.parents[4] / "docs/guides/restore-manually.md").read_text().partition("## PostgreSQL")[2]
-        config, script = re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[:2]
+        section = (KIND.parents[3] / "docs/guides/restore-manually.md").read_text().partition("## PostgreSQL")[2]
+        config, files, tail, start = re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
         values = {"HOST": urlsplit(ENDPOINT).hostname, "BUCKET": BUCKET, "REGION": "us-east-1", "PATH": self.path, "SERVICE": "db", "LINEAGE": LINEAGE,
                   "KEY": "key-of-db", "ACCESS_KEY": (REPOSITORY / "access-key").read_text(), "SECRET_KEY": (REPOSITORY / "secret-key").read_text()}
         config = re.sub(r"\b[A-Z_]{3,}\b", lambda name: values[name[0]], config)
         config += f"repo1-storage-port={urlsplit(ENDPOINT).port}\nrepo1-storage-ca-file=/muster/repository-ca.pem\n"
-        script = script.replace("2026-03-01 14:05:00+00", target).replace("pg_ctl start", "pg_ctl start -l /tmp/log").partition("psql")[0]
-        machine = self.worker()
-        machine.exec("sh", "-ec", f"cd /data; export PGBACKREST_CONFIG=/tmp/conf; cat >/tmp/conf\n{script}", text=config)
-        self.assertEqual(wait("the end of recovery", lambda: machine.exec("psql", "-XAt", "-h/tmp", "-cTABLE ledger")).split(), ["a"])
+        start = start.replace("pg_ctl start", "pg_ctl start -l /tmp/log").partition("psql")[0]
+
+        def restored(instant):
+            target = f"--target='{datetime.fromtimestamp((instant + 1) / 1000, UTC).isoformat(' ')}'" if instant else ""
+            restore = re.sub("--target='.*'", target, files) if instant else re.sub(r" --(type|target|target-action)=('.*'|\S+)", "", files)
+            machine = self.worker()
+            machine.exec("sh", "-ec", f"cd /data; export PGBACKREST_CONFIG=/tmp/conf; cat >/tmp/conf\n{restore}{tail}{start}", text=config)
+            return wait("the end of recovery", lambda: machine.exec("psql", "-XAt", "-h/tmp", "-cTABLE ledger")).split()
+
+        self.assertEqual(restored(in_segment), ["a"])
+        member.write("c")
+        member.sql("SELECT pg_logical_emit_message(true, 'test', repeat('x', 8500000))")
+        member.archive_tail()
+        in_tail = member.write("d")
+        member.write("e")
+        member.archive_tail()
+        member.kill()
+        self.assertTrue(self.objects(".08.tail"))
+        self.assertEqual([restored(in_tail), restored(None)], [list("abcd"), list("abcde")])

@@ -76,6 +76,6 @@ fn image(text: &str) -> Result<String, String> {
     if muster_model::image::is_image_name(text) && !text.starts_with('-') {
         Ok(text.to_owned())
     } else {
-        Err("expected an image name such as registry.example.com/muster/backup:2".to_owned())
+        Err("expected an image name such as registry.example.com/muster/backup:3".to_owned())
     }
 }

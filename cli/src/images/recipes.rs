@@ -27,7 +27,7 @@ const IMAGE_LINE: &str = "# image: ";
 const VARIANT_LINE: &str = "# variant: ";
 
 /// The build context of one image.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Recipe {
     /// Its directory below `deploy/images`, or the name of a variant.
     pub name: &'static str,
@@ -49,12 +49,17 @@ struct Directory {
 pub static ALL: LazyLock<Vec<Recipe>> =
     LazyLock::new(|| DIRECTORIES.iter().flat_map(Directory::recipes).collect());
 
-/// The backup recipes under the image names of Muster 0.2, which a platform uses until `apply --upgrade-backups`. It may still
-/// have to build one: for a new service, a major upgrade or a recovery.
+/// The backup recipes under the image names of Muster 0.2 and 0.3, which a platform uses until `apply --upgrade-backups`. It
+/// may still have to build one: for a new service, a major upgrade or a recovery.
 static FORMER: LazyLock<Vec<Recipe>> = LazyLock::new(|| {
-    let renamed =
-        DIRECTORIES.iter().filter(|it| ["backup", "upgrade"].contains(&it.name)).flat_map(Directory::recipes);
-    renamed.map(|recipe| Recipe { image: recipe.image.replacen(":2", ":1", 1).leak(), ..recipe }).collect()
+    let renamed = DIRECTORIES
+        .iter()
+        .filter(|it| ["backup", "backup-s3", "upgrade"].contains(&it.name))
+        .flat_map(Directory::recipes);
+    let former = |recipe: Recipe| {
+        [":1", ":2"].map(|tag| Recipe { image: recipe.image.replacen(":3", tag, 1).leak(), ..recipe.clone() })
+    };
+    renamed.flat_map(former).collect()
 });
 
 static DIRECTORIES: &[Directory] = include!(concat!(env!("OUT_DIR"), "/recipes.rs"));
@@ -305,13 +310,15 @@ mod tests {
 
     #[test]
     fn only_the_parents_that_are_missing_are_built_and_in_order() {
-        let upgrade = of_image("muster/upgrade:2-postgres-17").unwrap();
+        let upgrade = of_image("muster/upgrade:3-postgres-17").unwrap();
         let missing = |present: &str| -> Vec<&str> {
             upgrade.missing_ancestors(&|image| image == present).iter().map(|recipe| recipe.name).collect()
         };
         assert_eq!(missing(""), ["postgres-17", "backup-postgres-17", "postgres"]);
-        assert_eq!(missing("muster/backup:2-postgres-17"), ["postgres"]);
-        assert_eq!(of_image("muster/upgrade:1-postgres-17").unwrap().image(), "muster/upgrade:1-postgres-17");
+        assert_eq!(missing("muster/backup:3-postgres-17"), ["postgres"]);
+        for former in ["muster/upgrade:1-postgres-17", "muster/backup:2-postgres-17", "muster/backup:2-s3"] {
+            assert_eq!(of_image(former).unwrap().image(), former);
+        }
         let given = [upgrade, named("backup-postgres-17").unwrap(), named("postgres-17").unwrap()];
         let ordered: Vec<&str> = parents_first(&given).iter().map(|recipe| recipe.name).collect();
         assert_eq!(ordered, ["postgres-17", "backup-postgres-17", upgrade.name]);

@@ -1,6 +1,6 @@
-# image: muster/backup:2-s3
+# image: muster/backup:3-s3
 # The backup image with the MinIO server, into which a verification or a restore first loads the objects.
-ARG PARENT=muster/backup:2
+ARG PARENT=muster/backup:3
 ARG PARENT_SERVER=muster/minio:2026-02-12-p1
 
 FROM ${PARENT_SERVER} AS server

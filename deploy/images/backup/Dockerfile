@@ -1,12 +1,12 @@
-# image: muster/backup:2
-# variant: backup-postgres-15 muster/backup:2-postgres-15 PARENT=muster/postgres:15 PACKAGES=pgbackrest,zstd
-# variant: backup-postgres-17 muster/backup:2-postgres-17 PARENT=muster/postgres:17 PACKAGES=pgbackrest,zstd
-# variant: backup-postgres-18 muster/backup:2-postgres-18 PARENT=muster/postgres:18 PACKAGES=pgbackrest,zstd
-# variant: backup-mariadb-10 muster/backup:2-mariadb-10.11 PARENT=muster/mariadb:10.11 PACKAGES=rclone RESTIC=yes
-# variant: backup-mariadb-11 muster/backup:2-mariadb-11.8 PARENT=muster/mariadb:11.8 OLD_PARENT=muster/mariadb:10.11 PACKAGES=rclone RESTIC=yes
-# variant: backup-redis-7 muster/backup:2-redis-7.0 PARENT=muster/redis:7.0 PACKAGES= RESTIC=yes
-# variant: backup-redis-8 muster/backup:2-redis-8.0 PARENT=muster/redis:8.0 PACKAGES= RESTIC=yes
-# variant: backup-valkey muster/backup:2-valkey-8.1 PARENT=muster/valkey:8.1 PACKAGES= RESTIC=yes
+# image: muster/backup:3
+# variant: backup-postgres-15 muster/backup:3-postgres-15 PARENT=muster/postgres:15 PACKAGES=pgbackrest,zstd
+# variant: backup-postgres-17 muster/backup:3-postgres-17 PARENT=muster/postgres:17 PACKAGES=pgbackrest,zstd
+# variant: backup-postgres-18 muster/backup:3-postgres-18 PARENT=muster/postgres:18 PACKAGES=pgbackrest,zstd
+# variant: backup-mariadb-10 muster/backup:3-mariadb-10.11 PARENT=muster/mariadb:10.11 PACKAGES=rclone RESTIC=yes
+# variant: backup-mariadb-11 muster/backup:3-mariadb-11.8 PARENT=muster/mariadb:11.8 OLD_PARENT=muster/mariadb:10.11 PACKAGES=rclone RESTIC=yes
+# variant: backup-redis-7 muster/backup:3-redis-7.0 PARENT=muster/redis:7.0 PACKAGES= RESTIC=yes
+# variant: backup-redis-8 muster/backup:3-redis-8.0 PARENT=muster/redis:8.0 PACKAGES= RESTIC=yes
+# variant: backup-valkey muster/backup:3-valkey-8.1 PARENT=muster/valkey:8.1 PACKAGES= RESTIC=yes
 # muster-backup and Debian's backup tools. The variants extend an engine's image, so that a restore is checked with the
 # server, extensions and locales that wrote the data.
 ARG DEBIAN_13_IMAGE=debian:13-slim

@@ -1,7 +1,7 @@
-# image: muster/upgrade:2-postgres-17
-# variant: upgrade-postgres-18 muster/upgrade:2-postgres-18 PARENT=muster/backup:2-postgres-18 PARENT_PREVIOUS=muster/postgres:17
+# image: muster/upgrade:3-postgres-17
+# variant: upgrade-postgres-18 muster/upgrade:3-postgres-18 PARENT=muster/backup:3-postgres-18 PARENT_PREVIOUS=muster/postgres:17
 # The backup image of a PostgreSQL version, with the servers of the versions before it, which pg_upgrade starts.
-ARG PARENT=muster/backup:2-postgres-17
+ARG PARENT=muster/backup:3-postgres-17
 ARG PARENT_OLDEST=muster/postgres:15
 ARG PARENT_PREVIOUS=muster/postgres:15
 

@@ -14,13 +14,15 @@ use serde_json::{Map, Value};
 
 use crate::facts::backups::retained_lineages;
 use crate::kind::parts::known_name;
-use crate::kinds::backup::{images, method, why_no_method};
+use crate::kinds::backup::images::Generation;
+use crate::kinds::backup::{method, why_no_method};
 use crate::kinds::catalog::{Written, library};
 use crate::kinds::gateway::routes::covers;
 use crate::kinds::kind;
 use crate::model::backup::Method;
 use crate::model::program;
 use crate::state::State;
+use crate::state::format::FORMAT_5;
 
 /// The fields of `backup:` as a plan compares them.
 pub(super) fn shown(backup: Option<&BackupSpec>) -> Map<String, Value> {
@@ -38,6 +40,10 @@ pub(super) fn review(
     coverage(spec, view);
     view.warnings.extend(spec.services.keys().filter_map(|name| existing_backups(state, spec, name)));
     view.warnings.extend(outdated_images(spec));
+    if state.format < FORMAT_5 && Generation::of(spec) == Some(Generation::Current) {
+        let message = "this version's backup images require that all coordinators run this version";
+        view.refusals.push(places.diagnostic("backup", message, "run `muster upgrade` first"));
+    }
     let address = |spec: &PlatformSpec| Repository::parse(&spec.backup.as_ref()?.repository).ok();
     let repository = address(spec);
     match (state.spec().map(Arc::as_ref).and_then(address), &repository) {
@@ -69,13 +75,20 @@ fn existing_backups(state: &State, spec: &PlatformSpec, name: &Name) -> Option<S
     ))
 }
 
-/// The advice for a platform that has the backup images of Muster 0.2.
+/// The advice for a platform that has the backup images of an earlier version, if they have a disadvantage for it.
 pub(super) fn outdated_images(spec: &PlatformSpec) -> Option<String> {
-    images::are_outdated(spec).then(|| {
-        "the backup containers run the images of Muster 0.2, which cannot restore every backup; update them with \
+    let archives_wal = |it: &ServiceSpec| it.is_backed_up() && method(it) == Some(Method::Postgres);
+    let images = match Generation::of(spec)? {
+        Generation::First => "0.2, which cannot restore every backup",
+        Generation::Second if spec.services.values().any(archives_wal) => {
+            "0.3, with which WAL archiving pauses PostgreSQL's commits every minute"
+        }
+        Generation::Second | Generation::Current => return None,
+    };
+    Some(format!(
+        "the backup containers run the images of Muster {images}; update them with \
          `muster apply FILE --upgrade-backups`, which restarts no other container"
-            .to_owned()
-    })
+    ))
 }
 
 fn coverage(spec: &PlatformSpec, view: &mut PlanView) {

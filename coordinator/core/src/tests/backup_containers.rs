@@ -253,12 +253,16 @@ fn no_monitoring_program_is_stopped_for_a_backup() {
     assert!(!updated.spec.services[&name("watch")].is_backed_up(), "there is no repository");
 }
 
-/// A platform whose spec was stored by Muster 0.2.
-fn with_previous_images(services: &str) -> World {
+/// A platform whose spec was stored by Muster 0.2, which named no image, or by a later version.
+fn with_previous_images(services: &str, image: Option<&str>) -> World {
     let mut world = World::for_apps(3);
     set_secrets(&mut world);
     let mut stored = spec(&world, REPOSITORY, services);
-    Arc::make_mut(&mut stored).services.get_mut(&name(BACKUP_SERVICE)).unwrap().settings.remove("image");
+    let settings = &mut Arc::make_mut(&mut stored).services.get_mut(&name(BACKUP_SERVICE)).unwrap().settings;
+    match image {
+        Some(image) => settings.insert("image".to_owned(), image.into()),
+        None => settings.remove("image"),
+    };
     world.apply_spec(&stored);
     world.rounds(40);
     world.run_until("all are ready", all_ready);
@@ -267,6 +271,15 @@ fn with_previous_images(services: &str) -> World {
 
 #[test]
 fn a_platform_keeps_its_backup_images_until_it_is_told_to_upgrade_them() {
+    keeps_its_images_until_upgraded(None, ["1", "1-postgres-17"]);
+    keeps_its_images_until_upgraded(Some("muster/backup:2"), ["2", "2-postgres-17"]);
+}
+
+fn keeps_its_images_until_upgraded(image: Option<&str>, tags: [&str; 2]) {
+    let archives_tails = |state: &State| {
+        let renderings = state.members.values().filter_map(|member| member.rendering.as_ref());
+        renderings.flat_map(|it| &it.rendered.files).any(|file| file.content.contains(r#""tails": true"#))
+    };
     let images = |state: &State| {
         let all = state
             .members
@@ -277,10 +290,11 @@ fn a_platform_keeps_its_backup_images_until_it_is_told_to_upgrade_them() {
         Vec::from_iter(tags)
     };
     let services = format!("{DB}{WIKI}");
-    let mut world = with_previous_images(&services);
+    let mut world = with_previous_images(&services, image);
     world.save_backup_keys();
     world.run_until("both are verified", |state| {
-        assert_eq!(images(state), ["1", "1-postgres-17"]);
+        assert_eq!(images(state), tags);
+        assert!(!archives_tails(state));
         state.backups.values().filter(|row| row.last_verified().is_some()).count() == 2
     });
     let id = world.start_restore("wiki", None);
@@ -296,18 +310,25 @@ fn a_platform_keeps_its_backup_images_until_it_is_told_to_upgrade_them() {
     let upgraded = Arc::new(spec_file::parse_with(&yaml, &options).unwrap().spec);
     let plan = plan_of(&world, &upgraded);
     assert!(plan.changes.len() == 1 && plan.refusals.is_empty() && !advises(&plan), "{plan:?}");
+    let format = std::mem::replace(&mut world.state.format, crate::state::format::FORMAT_4);
+    assert_eq!(
+        plan_of(&world, &upgraded).refusals.len(),
+        1,
+        "an earlier coordinator would use its own images"
+    );
+    world.state.format = format;
     world.apply_spec(&upgraded);
     world.run_until("the new images", |state| {
         let mut pending = state.members.values().filter(|member| member.pending.is_some());
         assert!(pending.all(|it| crate::kinds::backup::is_backup(&state.services[&it.slot.service].spec)));
-        images(state) == ["2", "2-postgres-17"]
+        images(state) == ["3", "3-postgres-17"] && archives_tails(state)
     });
     assert_eq!(spec(&world, REPOSITORY, &services), upgraded);
 }
 
 #[test]
 fn a_previous_image_that_retries_silently_does_not_keep_an_app_stopped() {
-    let mut world = with_previous_images(WIKI);
+    let mut world = with_previous_images(WIKI, None);
     (world.programs.backups.stop_apps, world.programs.backups.hang_at) =
         (true, Some(OrderState::AwaitingStop));
     world.save_backup_keys();

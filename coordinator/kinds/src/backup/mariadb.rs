@@ -14,7 +14,7 @@ use crate::mariadb::backup as member;
 const FLUSH_SECONDS: u32 = 60;
 
 pub fn image(spec: &ServiceSpec) -> String {
-    format!("muster/backup:2-mariadb-{}", member::version(spec))
+    format!("muster/backup:3-mariadb-{}", member::version(spec))
 }
 
 pub fn volumes(_spec: &ServiceSpec) -> Vec<VolumeSpec> {

@@ -16,7 +16,7 @@ const SIDECAR: Limits = Limits { memory_bytes: 256 * MIB, cpu_millis: 0, pids: 2
 const WORKER: Limits = Limits { memory_bytes: 512 * MIB, cpu_millis: 0, pids: 200, shm_bytes: 64 * MIB };
 
 pub fn image(spec: &ServiceSpec) -> String {
-    format!("muster/backup:2-postgres-{}", backup::image_version(spec))
+    format!("muster/backup:3-postgres-{}", backup::image_version(spec))
 }
 
 pub fn volumes(_spec: &ServiceSpec) -> Vec<VolumeSpec> {

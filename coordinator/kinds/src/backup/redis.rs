@@ -19,7 +19,7 @@ pub fn image(spec: &ServiceSpec) -> String {
     let settings = Settings::of(spec);
     let version =
         settings.engine.version.map_or_else(|| settings.flavour.versions().default, |version| version.name);
-    format!("muster/backup:2-{}-{version}", engine(settings))
+    format!("muster/backup:3-{}-{version}", engine(settings))
 }
 
 /// None: RDB files are held in `/work`.

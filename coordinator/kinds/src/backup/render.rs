@@ -41,6 +41,9 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
         Some((subject, method)) => {
             add_volumes(&subject, settings, (engine(method).volumes)(subject.spec), &mut rendered);
             engine_section = (engine(method).adjust)(&subject, &mut rendered);
+            if settings.tails {
+                engine_section["tails"] = true.into();
+            }
         }
         None if settings.role == Role::Platform => platform::adjust(context, &mut rendered),
         None => {}

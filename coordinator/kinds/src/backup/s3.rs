@@ -14,7 +14,7 @@ use crate::s3::{GATE_PORT, PORT, render};
 const PASSWORD_FILE: &str = "/muster/secrets/root-password";
 
 pub fn image(_spec: &ServiceSpec) -> String {
-    "muster/backup:2-s3".to_owned()
+    "muster/backup:3-s3".to_owned()
 }
 
 /// None: objects are streamed.

@@ -7,8 +7,9 @@ use muster_state::model::backup::{BACKUP_ROLE, Method, RESTORE_ROLE, VERIFY_ROLE
 use muster_state::state::ChildOrder;
 use serde::{Deserialize, Serialize};
 
+use super::images::Generation;
+use super::platform;
 use super::subject::{engine, method};
-use super::{images, platform};
 use crate::kind;
 use crate::kind::{Child, Layout, parts};
 
@@ -56,6 +57,9 @@ pub(super) struct Settings {
     pub upgrade_from: Option<ServiceSpec>,
     pub mounts_slot: Option<u32>,
     pub loads: bool,
+    /// A sidecar of PostgreSQL archives the open WAL segment.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tails: bool,
 }
 
 /// The settings of `muster-backup`, whose spec has at most `image`.
@@ -66,7 +70,7 @@ impl Default for Settings {
             method: None,
             service: None,
             source: None,
-            image: images::PREVIOUS.to_owned(),
+            image: Generation::First.image().to_owned(),
             network: parts::known_name(NETWORK),
             limits: platform::LIMITS,
             slots: vec![1],
@@ -75,6 +79,7 @@ impl Default for Settings {
             upgrade_from: None,
             mounts_slot: None,
             loads: false,
+            tails: false,
         }
     }
 }

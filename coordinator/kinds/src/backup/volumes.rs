@@ -15,7 +15,7 @@ use crate::kind::parts;
 const CAPABILITIES: [&str; 4] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID"];
 
 pub fn image(_spec: &ServiceSpec) -> String {
-    "muster/backup:2".to_owned()
+    "muster/backup:3".to_owned()
 }
 
 /// The app's own volumes. One that it mounts from another service is backed up with that service.

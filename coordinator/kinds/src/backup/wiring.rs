@@ -8,7 +8,8 @@ use muster_model::spec::{
 use muster_model::view::Diagnostic;
 use muster_spec::Places;
 
-use super::{NETWORK, SECRETS, images, method, platform, validate};
+use super::images::Generation;
+use super::{NETWORK, SECRETS, method, platform, validate};
 use crate::kind::parts::known_name;
 
 /// The value of `verify` that turns scheduled verification off.
@@ -77,8 +78,10 @@ pub fn complete(
     }
     let name = known_name(BACKUP_SERVICE);
     let mut service = platform::spec();
-    if upgrade_images || !present.is_some_and(images::are_outdated) {
-        service.settings.insert("image".to_owned(), images::CURRENT.into());
+    let generation =
+        present.filter(|_| !upgrade_images).and_then(Generation::of).unwrap_or(Generation::Current);
+    if generation != Generation::First {
+        service.settings.insert("image".to_owned(), generation.image().into());
     }
     spec.services.insert(name.clone(), service);
     // As a companion, it is removed by the apply that removes `backup:`.

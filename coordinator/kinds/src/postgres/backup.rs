@@ -2,19 +2,24 @@
 //!
 //! The backup container mounts the volume and does the rest, so a member needs no pgBackRest, keys or egress.
 
-use muster_model::plan::{OnChange, Rendered};
+use muster_model::plan::{Ask, OnChange, Rendered};
 use muster_model::spec::ServiceSpec;
 use serde_json::{Map, Value, json};
 
 use super::render;
 use super::settings::{Settings, VERSIONS};
-use crate::kind::{Problem, parts};
+use crate::kind::correction::Part;
+use crate::kind::{Correction, Problem, parts};
 
 /// pgBackRest refuses to back up a server whose `archive_command` does not contain its name.
 const SCRIPT_PATH: &str = "/muster/pgbackrest-spool.sh";
 const SCRIPT: &str = include_str!("pgbackrest-spool.sh");
 /// The most time for which committed writes are only on the platform, while the repository is reachable.
 const ARCHIVE_TIMEOUT_SECONDS: u32 = 60;
+/// Raises `archive_timeout` while the backup container achieves that time without segment switches (ADR 55).
+const TIMEOUT_SCRIPT_PATH: &str = "/muster/archive-timeout.sh";
+const TIMEOUT_SCRIPT: &str = include_str!("archive-timeout.sh");
+const TIMEOUT_PROBE: &str = "archive-timeout";
 /// The lock file outlives a killed container, and its process id may belong to another process in the next one.
 const REMOVE_STALE_SOCKET: &str = "rm -f /data/.s.PGSQL.5432 /data/.s.PGSQL.5432.lock; exec \"$@\"";
 /// The parameters that a server needs to open this service's data.
@@ -24,6 +29,13 @@ const DATA_PARAMETERS: [&str; 4] = [
     "shared_preload_libraries",
     "track_commit_timestamp",
 ];
+
+pub const CORRECTION: Correction = Correction {
+    code: "postgres-wal-tails",
+    summary: "With the current backup images, WAL archiving no longer pauses commits every minute",
+    is_in: |rendered| rendered.files.iter().any(|file| file.path == TIMEOUT_SCRIPT_PATH),
+    parts: &[Part::File(TIMEOUT_SCRIPT_PATH), Part::Probe(TIMEOUT_PROBE)],
+};
 
 /// Continues the line `unix_socket_directories` of `patroni.yml`.
 ///
@@ -38,10 +50,14 @@ pub fn local_parameters(spec: &ServiceSpec) -> String {
     )
 }
 
-/// Adds the script. The command changes too, so `archive_mode` takes effect in a rolling update.
+/// Adds the scripts. The command changes too, so `archive_mode` takes effect in a rolling update.
 pub fn with_spool(spec: &ServiceSpec, mut rendered: Rendered) -> Rendered {
     if spec.is_backed_up() {
-        rendered.files.push(parts::file(SCRIPT_PATH, SCRIPT.to_owned(), 0o444, OnChange::None));
+        for (path, text) in [(SCRIPT_PATH, SCRIPT), (TIMEOUT_SCRIPT_PATH, TIMEOUT_SCRIPT)] {
+            rendered.files.push(parts::file(path, text.to_owned(), 0o444, OnChange::None));
+        }
+        let argv = ["/bin/sh", TIMEOUT_SCRIPT_PATH].map(str::to_owned).to_vec();
+        rendered.probes.push(parts::probe(TIMEOUT_PROBE, 15_000, 5_000, Ask::Exec { argv }));
         let shell = ["/bin/sh", "-c", REMOVE_STALE_SOCKET, "sh"].map(str::to_owned);
         rendered.command = shell.into_iter().chain(rendered.command).collect();
     }
@@ -102,6 +118,22 @@ mod tests {
             let config = |rendered| file(rendered, "/muster/patroni.yml").unwrap();
             assert!(config(&on).contains("directories: /run/postgresql,/data\n    archive_mode: 'on'\n"));
             assert!(!config(&off).contains("archive"));
+        }
+    }
+
+    #[test]
+    fn a_member_takes_the_timeout_script_without_a_restart() {
+        for defaults in [1, 2] {
+            let spec = json!({ "kind": "postgres", "defaults": defaults, "backup": true });
+            let current = postgres_ha(&spec.to_string()).render(0);
+            let mut released = current.clone();
+            released.files.retain(|file| file.path != TIMEOUT_SCRIPT_PATH);
+            released.probes.retain(|probe| probe.name != TIMEOUT_PROBE);
+            assert!(CORRECTION.is_added(&released, &current));
+            assert_eq!(crate::kind::correction::withhold(&[&CORRECTION], &current, &released), released);
+            assert_eq!(current.container_hash(), released.container_hash());
+            let offered = crate::corrections(&serde_json::from_value(spec).unwrap());
+            assert!(offered.iter().any(|correction| correction.code == CORRECTION.code));
         }
     }
 

@@ -200,9 +200,9 @@ impl Kind for Postgres {
 
     fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
         if defaults_1::lacks_replication_monitor(Settings::of(spec).defaults) {
-            &[]
+            &[backup::CORRECTION]
         } else {
-            &[launcher::CORRECTION]
+            &[launcher::CORRECTION, launcher::REWIND_CORRECTION, backup::CORRECTION]
         }
     }
 

@@ -196,7 +196,7 @@ class Driver:
 
     @staticmethod
     def inventory(location: Location) -> Inventory:
-        """Reads only the repository, with the tools of the image muster/backup:1. A missing repository is empty."""
+        """Reads only the repository, with the tools of the image muster/backup:3. A missing repository is empty."""
         raise NotImplementedError
 
     def unsupported(self, action: str) -> Failure:

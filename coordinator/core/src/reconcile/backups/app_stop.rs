@@ -5,7 +5,7 @@ use muster_model::ids::Name;
 use muster_model::time::Millis;
 
 use super::{Backups, error, only, reason};
-use crate::kinds::backup::images::are_outdated;
+use crate::kinds::backup::images::Generation;
 use crate::reconcile::members::traffic::{Progress, progress};
 use crate::state::command::Act;
 use crate::state::{BackupChange, BackupRun, Member, PauseStep, ServiceBackups, State};
@@ -64,8 +64,8 @@ impl Backups<'_> {
         let responds = sidecar.seen().is_some_and(|seen| seen.ready);
         // The images of Muster 0.2 retry silently, which looks like a slow upload. The second attempt gets more time: it stops
         // the app only after its first pass has reached the repository.
-        let may_hide_failure =
-            run.request.interruptions == 0 && self.state.spec().is_some_and(|spec| are_outdated(spec));
+        let generation = self.state.spec().and_then(|spec| Generation::of(spec));
+        let may_hide_failure = run.request.interruptions == 0 && generation == Some(Generation::First);
         (!responds || may_hide_failure)
             && self.now.since(sidecar.observed_at.max(stopped.observed_at)) >= SILENCE_LIMIT
     }

@@ -1,4 +1,4 @@
-"""Pushes the spool to the repository. Beside the primary, it also checks that the archive has no gap since the last backup."""
+"""Pushes the spool to the repository. Beside the primary, it also archives tails, and checks for gaps since the last backup."""
 
 import math
 import time
@@ -14,6 +14,7 @@ from . import server
 from .catalog import Catalog
 from .pgbackrest import CONFLICT, PgBackRest, processes
 from .spool import Spool
+from .tail_archiver import TailArchiver
 from .wal import (
     HISTORY_NAME,
     SEGMENT_BYTES,
@@ -38,7 +39,8 @@ ATTEMPTS = 3
 POSITION = """SELECT pg_walfile_name(pg_current_wal_flush_lsn()), system_identifier
               FROM pg_control_system() WHERE NOT pg_is_in_recovery()"""
 # The commit gives recovery a record at which to stop.
-SWITCH = "SELECT pg_current_xact_id(); SELECT pg_switch_wal()"
+COMMIT = "SELECT pg_current_xact_id()"
+SWITCH = f"{COMMIT}; SELECT pg_switch_wal()"
 
 
 class Conflict(Failure):
@@ -53,13 +55,15 @@ def database_options(volume: Path) -> list[str]:
 class Archiver:
     """Archives into one lineage."""
 
-    def __init__(self, volume: Path, location: Location) -> None:
+    def __init__(self, volume: Path, location: Location, uses_tails: bool) -> None:
         self.volume, self.data, self.spool = volume, volume / "pgdata", Spool(volume)
         self.location, self.tool = location, PgBackRest(location, io_seconds=10)
+        self.uses_tails = uses_tails
         # The start time of the server, while its files say that it is the primary.
         self.incarnation: str | None = None
         # Known once the server has confirmed that it is the primary.
         self.history: History | None = None
+        self.tails: TailArchiver | None = None
         self.error: Failure | None = None
         self.failures: Counter[str] = Counter()
         self.gap_since: int | None = None
@@ -85,6 +89,8 @@ class Archiver:
                 self.retry_at = time.monotonic() + RETRY_SECONDS * (4 if self.error is failure else 1)
                 if isinstance(failure, Conflict):
                     READY_FILE.unlink(missing_ok=True)
+                elif self.tails and self.error is not failure:
+                    self.tails.keep_lease()
         return self._report()
 
     def _follow_role(self) -> None:
@@ -92,7 +98,7 @@ class Archiver:
         is_primary = not (self.data / "standby.signal").exists() and (self.volume / ".s.PGSQL.5432").exists()
         incarnation = status[0] if status and status[1] == "ready" and is_primary else None
         if incarnation != self.incarnation:
-            self.incarnation, self.history, self.error = incarnation, None, None
+            self.incarnation, self.history, self.tails, self.error = incarnation, None, None, None
             self.gap_since, self.needs_backup, self.pushed_to, self.archived_to = None, False, None, None
             self.retry_at = self.audit_at = 0.0
             READY_FILE.unlink(missing_ok=True)
@@ -120,11 +126,15 @@ class Archiver:
                 AUDIT_FILE.unlink(missing_ok=True)
                 return
         if self.history and flush and flush != self.flushed and now_ms() > flush + 1:
-            server.query(self.volume, SWITCH)
+            server.query(self.volume, COMMIT if self.tails else SWITCH)
             self.flushed = flush
         until = time.monotonic() + PUBLISH_SECONDS
         while time.monotonic() < until and (files := self.spool.files()):
             self._push_next(files)
+        if self.tails and self.tails.is_due(is_urgent=bool(flush and (self.pushed_to or 0) < flush)):
+            check_access(self.location.repository)
+            if commit := self.tails.push():
+                self.pushed_to = commit.time_ms - 1
 
     def _push_next(self, files: list[Path]) -> None:
         if HISTORY_NAME.fullmatch(files[0].name):
@@ -196,6 +206,8 @@ class Archiver:
         file = self.data / "pg_wal" / history_name(current.timeline)
         if file.exists() and not self._push_history(file, catalog):
             raise Conflict(f"another promotion has taken timeline {current.timeline}")
+        if self.uses_tails and self.tails is None:
+            self.tails = self._resume_tails(catalog, current)
         self.history = history = History.parse(current.timeline, file.read_text(errors="replace") if file.exists() else "")
         write_private(READY_FILE, self.location.lineage)
         backups = [one for one in catalog.backups if history.contains(one.last.timeline, one.stop_lsn)]
@@ -208,6 +220,18 @@ class Archiver:
         self.gap_since = (self.gap_since or now_ms()) if has_gap else None
         self.needs_backup = has_gap or not backups or backups[-1].last.timeline != current.timeline
         self.audit_at = time.monotonic() + (AUDIT_GAP_SECONDS if has_gap else AUDIT_SECONDS)
+
+    def _resume_tails(self, catalog: Catalog, current: Segment) -> TailArchiver:
+        tails = TailArchiver(self.volume, self.tool, current.timeline)
+        if current in catalog.tails:
+            found = catalog.tail(current)
+            # Two promotions at the same position have the same history.
+            if not tails.resume(found):
+                raise Conflict(f"it has different content for the tail of {current.name}")
+            if found.is_damaged:
+                # The complete segment takes its place.
+                server.query(self.volume, SWITCH)
+        return tails
 
     def _fill(self, catalog: Catalog, history: History, numbers: range) -> list[Segment]:
         """Pushes from pg_wal what was dropped, or was left in the spool of a previous primary. Returns what is lost."""

@@ -24,8 +24,10 @@ class Postgres(Driver):
             self.archiver = None
             return None
         location = self.config.location(self.config.service, assignment["lineage"])
-        if self.archiver is None or self.archiver.location != location:
-            self.archiver = Archiver(self.volume, location)
+        # Muster asks for tails only if every container that reads the repository knows them.
+        uses_tails = bool(self.config.engine.get("tails"))
+        if self.archiver is None or (self.archiver.location, self.archiver.uses_tails) != (location, uses_tails):
+            self.archiver = Archiver(self.volume, location, uses_tails)
         return self.archiver.tick(assignment.get("flush"))
 
     def backup(self, run: Run) -> Result:

@@ -165,6 +165,11 @@ class PgBackRest:
 
     def read_segment(self, path: str) -> bytes | None:
         """None if it is damaged. Its name ends with its SHA-1."""
+        content = self.read_compressed(path)
+        return content if content and Path(path).stem.endswith(hashlib.sha1(content, usedforsecurity=False).hexdigest()) else None
+
+    def read_compressed(self, path: str) -> bytes | None:
+        """None if it is missing, or cannot be decrypted or decompressed."""
         def download() -> bytes:
             with process.start(["pgbackrest", "--no-config", "repo-get", path], self.environment()) as get:
                 assert get.stdout
@@ -176,5 +181,5 @@ class PgBackRest:
             if error.exit_code in DAMAGE:
                 return None
             raise
-        content = subprocess.run(["zstd", "-dcq"], input=packed, capture_output=True, check=False).stdout
-        return content if Path(path).stem.endswith(hashlib.sha1(content, usedforsecurity=False).hexdigest()) else None
+        unpacked = subprocess.run(["zstd", "-dcq"], input=packed, capture_output=True, check=False)
+        return unpacked.stdout if unpacked.returncode == 0 else None

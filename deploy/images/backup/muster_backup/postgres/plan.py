@@ -9,6 +9,7 @@ from ..driver import Run, Source
 from ..errors import Failure, damaged
 from .catalog import Catalog
 from .pgbackrest import Backup, PgBackRest
+from .tail import Tail
 from .wal import History, format_lsn
 
 # The primary archives at least once a minute.
@@ -29,6 +30,8 @@ class Plan:
     instant: int
     # At most so many segments are replayed.
     segments: int
+    # Takes the place of the last segment.
+    tail: Tail | None = None
 
 
 class NotArchived(Failure):
@@ -86,10 +89,11 @@ def choose(catalog: Catalog, source: Source) -> Plan:
     if source.target == "backup":
         return at_its_end
     reach = catalog.reach(backup)
+    tail = catalog.tail(reach.tail) if reach.tail else None
     if source.time is not None and reach.commit and source.time < reach.commit.time_ms:
         # The target includes its whole millisecond.
         instant = _EPOCH + timedelta(milliseconds=source.time, microseconds=999)
-        return Plan(backup, reach.history, {"recovery_target_time": instant.isoformat(" ")}, source.time, reach.segments)
+        return Plan(backup, reach.history, {"recovery_target_time": instant.isoformat(" ")}, source.time, reach.segments, tail)
     if source.time == info.finished and reach.gap:
         return at_its_end
     if reach.unreadable:
@@ -100,4 +104,4 @@ def choose(catalog: Catalog, source: Source) -> Plan:
         raise NotArchived(source, reach.end)
     if reach.commit is None:
         return at_its_end
-    return Plan(backup, reach.history, {"recovery_target_lsn": format_lsn(reach.commit.lsn)}, reach.commit.time_ms, reach.segments)
+    return Plan(backup, reach.history, {"recovery_target_lsn": format_lsn(reach.commit.lsn)}, reach.commit.time_ms, reach.segments, tail)

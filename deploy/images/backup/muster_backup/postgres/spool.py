@@ -1,4 +1,4 @@
-"""The directory into which the member's archive_command copies WAL. Only that command creates it."""
+"""The directory into which the member's archive_command copies WAL. It is not created before the member has data."""
 
 import contextlib
 import os
@@ -43,6 +43,10 @@ class Spool:
             return None
         self._gap.unlink()
         return since
+
+    def renew_tail_lease(self) -> None:
+        self.directory.mkdir(mode=0o700, exist_ok=True)
+        (self.directory / "tail-lease").touch()
 
     def disk_bytes(self) -> int:
         return sum(file.stat().st_blocks * 512 for file in self.files())

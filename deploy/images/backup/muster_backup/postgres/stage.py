@@ -18,6 +18,7 @@ from .server import Server, ServerExited, bindir, control_data
 from .wal import SEGMENT_BYTES, Segment
 
 SCRATCH = WORK / "server"
+TAIL_FILE = WORK / "tail"
 # Recovery keeps about this many segments on disk: `max_wal_size`, and those that are prefetched.
 WAL_SEGMENTS = 64 + 8
 # With fewer segments, prefetching takes longer than it saves.
@@ -51,6 +52,8 @@ def _attempt(config: Config, run: Run, tool: PgBackRest, plan: Plan) -> Result |
         _restore_files(run, tool, plan, data)
         checks = [f"the files of backup {info.id} match their checksums"]
         control = control_data(data, info.version)
+        if plan.tail:
+            plan.tail.write_padded(TAIL_FILE)
         with Server(data, SCRATCH, bindir(info.version), _parameters(config, plan, data, control), tool.environment()) as server:
             _recover(run, server, tool, plan)
             drops = dropped.in_progress(server, control["Latest checkpoint's NextXID"].partition(":")[2]) if run.source.time else []
@@ -71,6 +74,7 @@ def _attempt(config: Config, run: Run, tool: PgBackRest, plan: Plan) -> Result |
         raise
     finally:
         shutil.rmtree(PREFETCH, ignore_errors=True)
+        TAIL_FILE.unlink(missing_ok=True)
     handover.clean(data)
     return Result(backup=info, restored_to=plan.instant, checks=checks, warnings=warnings)
 
@@ -103,10 +107,11 @@ def _parameters(config: Config, plan: Plan, data: Path, control: dict[str, str])
     own["max_prepared_transactions"] = max(int(control["max_prepared_xacts setting"]), int(str(own.get("max_prepared_transactions", 0))))
     prefetch = " --archive-async" if plan.segments >= PREFETCH_FROM else ""
     is_same_timeline = plan.history.timeline == plan.backup.last.timeline
+    from_tail = f"[ %f != {plan.tail.segment.name} ] || exec cp {TAIL_FILE} %p; " if plan.tail else ""
     return {
         **own,
         **plan.target,
-        "restore_command": repeated_in_shell(f"pgbackrest --no-config --pg1-path={data}{prefetch} archive-get %f %p"),
+        "restore_command": from_tail + repeated_in_shell(f"pgbackrest --no-config --pg1-path={data}{prefetch} archive-get %f %p"),
         "recovery_target_timeline": "current" if is_same_timeline else plan.history.timeline,
         "recovery_target_action": "promote",
     }

@@ -108,7 +108,11 @@ def format_lsn(lsn: int) -> str:
 
 def is_segment(content: bytes, segment: Segment) -> bool:
     """Whether the file holds this segment. A recycled file has a new name and its old content."""
-    return len(content) == SEGMENT_BYTES and _is_page(content, segment, 0)
+    return len(content) == SEGMENT_BYTES and starts_segment(content, segment)
+
+
+def starts_segment(content: bytes, segment: Segment) -> bool:
+    return _is_page(content, segment, 0)
 
 
 def last_commit(content: bytes, segment: Segment) -> Commit | None:
@@ -117,13 +121,15 @@ def last_commit(content: bytes, segment: Segment) -> Commit | None:
 
 
 def records_backwards(content: bytes, segment: Segment) -> Iterator[Record]:
-    """The records that are complete in the segment."""
-    for page in range(len(content) - _PAGE, -1, -_PAGE):
+    """The records that are complete in `content`, which is a segment or its beginning."""
+    for page in reversed(range(0, len(content), _PAGE)):
         if _is_page(content, segment, page):
             yield from reversed(list(_records(content, segment, page)))
 
 
 def _is_page(content: bytes, segment: Segment, page: int) -> bool:
+    if len(content) < page + _PAGE_HEADER.size:
+        return False
     magic, _, _, position, _ = _PAGE_HEADER.unpack_from(content, page)
     return bool(magic and position == segment.number * SEGMENT_BYTES + page)
 
@@ -134,7 +140,9 @@ def _records(content: bytes, segment: Segment, page: int) -> Iterator[Record]:
     following = page + _PAGE
     # A record's first bytes can continue on the next page.
     records = content[page:following] + content[following + _PAGE_HEADER.size : following + 1200]
-    room = (len(content) - following) // _PAGE * (_PAGE - _PAGE_HEADER.size) + _PAGE
+    # The bytes from this page on, without the headers of later pages.
+    pages, rest = divmod(max(0, len(content) - following), _PAGE)
+    room = min(_PAGE, len(content) - page) + pages * (_PAGE - _PAGE_HEADER.size) + max(0, rest - _PAGE_HEADER.size)
     offset = _aligned(header_bytes + _PAGE_HEADER.unpack_from(content, page)[4])
     while offset < _PAGE and offset + _RECORD_HEADER.size <= len(records):
         length, transaction, _, flags, manager, _ = _RECORD_HEADER.unpack_from(records, offset)

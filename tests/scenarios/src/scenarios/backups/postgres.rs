@@ -94,6 +94,9 @@ fn run(platform: &Platform) -> Result<Value> {
     let backup = step("a backup under writes", || commands::back_up(platform, SERVICE))?;
     let id = backup["id"].as_str().context("no id")?;
     step("the primary is killed twice", || (0..2).try_for_each(|_| fail_over(platform, &writer)))?;
+    step("the new primary archives tails instead of forcing segment switches", || {
+        wait("a raised archive_timeout", SOON, || expect(platform, SERVICE, "SHOW archive_timeout", "1h"))
+    })?;
     writer.end()?;
     let write_log = sql(platform, SERVICE, WRITE_LOG)?;
     sql(platform, SERVICE, "CREATE TABLE marks AS SELECT 'first' AS mark")?;
