@@ -61,6 +61,8 @@ enum Command {
     BesideDirect(peers::direct::Load),
     /// A backup and a restore of PostgreSQL beside pgBackRest by hand, on one host.
     BesidePgbackrest(peers::pgbackrest::Sizes),
+    /// PostgreSQL's longest commit with backups beside that without them, on three hosts.
+    BesideNoBackups(peers::commits::Span),
     /// The move of 2 GB in 100,000 files beside plain rsync, and the freeze of a standby pass, on three hosts.
     BesideRsync,
     /// The deploy of a 1 MiB change to a 500 MiB image beside a registry and Docker Swarm; three hosts each.
@@ -133,6 +135,9 @@ fn execute(command: Command) -> Result<bool> {
             let missed = peers::direct::beside_direct(&Platform::from_env()?, load)?;
             println!("{missed} bars missed");
             Ok(missed == 0)
+        }
+        Command::BesideNoBackups(span) => {
+            Ok(peers::commits::beside_no_backups(&Platform::from_env()?, span)? == 0)
         }
         Command::BesideRsync => Ok(peers::rsync::beside_rsync(&Platform::from_env()?)? == 0),
         Command::BesideRegistry { rounds } => {

@@ -1,6 +1,7 @@
 //! Muster beside Docker Swarm, and its PostgreSQL beside plain Patroni, on engines of their own: both sides stand at once on
 //! one machine and take turns.
 
+pub mod commits;
 mod databases;
 pub mod deploy;
 pub mod direct;
