@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use muster_model::ids::{LogIndex, Name, OperationId};
+use muster_model::plan::ENTRY_UNUSABLE;
 use muster_model::reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{
@@ -165,6 +166,7 @@ pub async fn settled(
     let mut next_event = applied.0;
     let mut paused = before.paused.clone();
     let mut calm_since: Option<Timestamp> = None;
+    let mut unusable_since: Option<Timestamp> = None;
     loop {
         let view = client.status(WATCHING).await?;
         if console.verbose {
@@ -190,6 +192,14 @@ pub async fn settled(
             judge(&with_failure(one, &view))?;
         }
         display.show(&view, services);
+        let unusable = unusable_entry(&view, services);
+        unusable_since = unusable.is_some().then(|| unusable_since.unwrap_or(view.at));
+        if let Some(failure) =
+            unusable.filter(|_| unusable_since.is_some_and(|at| view.at.since(at) >= GIVEN_UP))
+        {
+            drop(display);
+            return Err(failure.into());
+        }
         if moving.is_empty() && unhealthy(&view, &without(services, &still, &view)).is_empty() {
             let calm = view.at.since(*calm_since.get_or_insert(view.at));
             let all_done = still.is_empty() && outdated(&view, services).is_empty();
@@ -215,6 +225,15 @@ pub async fn settled(
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// The failure for a gateway whose floating address no host can take. Waiting does not fix that.
+fn unusable_entry(view: &PlatformView, services: &BTreeSet<Name>) -> Option<Failure> {
+    view.services.iter().filter(|one| services.contains(&one.name)).find_map(|one| {
+        let why = one.health.reasons.iter().find(|why| why.code() == ENTRY_UNUSABLE)?;
+        let failure = Failure::new(Exit::Paused, format!("{} is down: {}", one.name, clean(why.text())));
+        Some(failure.code(ENTRY_UNUSABLE).hint("fix the cause, or correct `entry.floating` and apply again"))
+    })
 }
 
 /// An operation that paused for a job, or before any member was seen to fail, has no failure of its own.

@@ -1,5 +1,9 @@
 //! Builds the status from the state and from what only this process knows.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use muster_core::observe::awaited;
 use muster_core::query::metrics::Outside;
 use muster_core::query::problems;
 use muster_core::query::view::{self, Local};
@@ -7,13 +11,37 @@ use muster_core::state::State;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{PlatformView, Staleness};
 use muster_runtime::certificate::CaFacts;
+use tokio::time::{Instant, sleep};
 
 use crate::cluster::group;
 use crate::lifecycle::init::certificate_life;
 use crate::lifecycle::run::Parts;
 
+/// Agents report to a new leader within this time.
+const REPORTS_WITHIN: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(25);
+
+/// The Raft term that this coordinator is in.
+pub fn term(parts: &Parts) -> u64 {
+    parts.consensus.watch_leadership().borrow().term
+}
+
+/// The state once the hosts have reported to the leader, so that an election alone does not show as `unknown`.
+pub async fn after_reports(parts: &Parts) -> Arc<State> {
+    let deadline = Instant::now() + REPORTS_WITHIN;
+    loop {
+        let state = parts.replica.state();
+        if awaited::hosts(&state, term(parts)).is_empty() || Instant::now() >= deadline {
+            return state;
+        }
+        sleep(POLL).await;
+    }
+}
+
 /// Absent before `init`. A stale state is evaluated for the time at which it was current.
 pub fn platform(parts: &Parts, state: &State, stale: Option<Staleness>) -> Option<PlatformView> {
+    let current = stale.is_none().then(|| awaited::in_term(state, term(parts))).flatten();
+    let state = current.as_ref().unwrap_or(state);
     let outside = outside(parts, state);
     let mut local =
         Local { now: outside.now, coordinators: group::views(&parts.consensus), ..Local::default() };

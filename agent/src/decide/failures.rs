@@ -7,6 +7,8 @@ use muster_model::time::{Millis, Timestamp};
 
 /// An exit is reported for this long.
 const EXIT_KEPT: Millis = Millis::seconds(600);
+/// A process that was killed for lack of memory is reported for this long.
+const KILL_KEPT: Millis = Millis::seconds(3_600);
 /// Docker reports the lack of memory and the exit separately, in either order.
 const SAME_EVENT: Millis = Millis::seconds(10);
 /// Health checks fail for this long before the log is read: most servers have started by then.
@@ -23,6 +25,8 @@ pub struct Failures {
     hash: String,
     exit: Option<Exit>,
     out_of_memory: Option<Timestamp>,
+    /// The same time, but only of this container definition, and only while it is reported.
+    recent_kill: Option<Timestamp>,
     failing: Option<Failing>,
     reload: Option<Reload>,
 }
@@ -69,7 +73,7 @@ impl Failures {
 
     /// Records that the kernel's OOM killer ended one of the container's processes.
     pub const fn ran_out_of_memory(&mut self, at: Timestamp) {
-        self.out_of_memory = Some(at);
+        (self.out_of_memory, self.recent_kill) = (Some(at), Some(at));
     }
 
     /// Records that the container is not running.
@@ -80,6 +84,7 @@ impl Failures {
     /// Records the failing health checks of a running container. Returns true if its log should be read now.
     pub fn running(&mut self, now: Timestamp, probes: BTreeSet<String>) -> bool {
         self.exit.take_if(|exit| now.since(exit.at) >= EXIT_KEPT);
+        self.recent_kill.take_if(|at| now.since(*at) >= KILL_KEPT);
         if probes.is_empty() {
             self.failing = None;
             return false;
@@ -128,7 +133,9 @@ impl Failures {
         let failing = self.failing.as_ref().and_then(|it| Some((FailureCause::NotReady, it.log.as_ref()?)));
         let reload = self.reload.as_ref().filter(|reload| reload.times >= RELOADS_FAILED_MIN);
         let reload = reload.map(|it| (FailureCause::Reload { action: it.action.clone() }, &it.output));
-        let all = [exit, failing, reload].into_iter().flatten().filter(|_| self.hash == hash);
+        let no_lines = Vec::new();
+        let kill = self.recent_kill.map(|_| (FailureCause::OutOfMemory, &no_lines));
+        let all = [exit, failing, reload, kill].into_iter().flatten().filter(|_| self.hash == hash);
         all.map(|(cause, log)| Failure { cause, log: log.clone() }).collect()
     }
 }
@@ -148,9 +155,11 @@ mod tests {
             failures.exited(Timestamp(100_000), Some(137));
             failures.read(false, Vec::new());
             failures.ran_out_of_memory(Timestamp(killed));
-            assert_eq!(causes(&failures), [format!("exited with code 137{text}")]);
+            assert_eq!(causes(&failures), [&format!("exited with code 137{text}"), "ran out of memory"]);
             assert_eq!(failures.reported("another container"), []);
             failures.running(Timestamp(100_000).after(EXIT_KEPT), BTreeSet::new());
+            assert_eq!(causes(&failures), ["ran out of memory"]);
+            failures.running(Timestamp(killed).after(KILL_KEPT), BTreeSet::new());
             assert_eq!(failures.reported(""), []);
         }
     }

@@ -99,6 +99,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("balancer", OnError::Shutdown, balancer::run(same(), group.clone()));
     group.spawn("leases", OnError::Shutdown, leases::run(same(), group.clone()));
     group.spawn("floating", OnError::Shutdown, floating::run(same(), group.clone()));
+    group.spawn("published", OnError::Shutdown, crate::network::published::run(same(), group.clone()));
     group.spawn("copies", OnError::Shutdown, crate::copies::run(same(), group.clone()));
     group.spawn("session", OnError::Shutdown, session::run(same(), Arc::clone(&link), group.clone()));
     group.spawn("links", OnError::Log, links::run(same(), group.clone()));

@@ -14,12 +14,12 @@ use crate::decide::network_problem::Problem;
 
 const CHAIN: &str = "MUSTER-FWD";
 const JUMP: &str = "-A DOCKER-USER -j MUSTER-FWD";
-const DOCKER_JUMP: &str = "-A FORWARD -j DOCKER-USER";
+pub(super) const DOCKER_JUMP: &str = "-A FORWARD -j DOCKER-USER";
 
 /// Compares and repairs; without segments the chain is removed. `input` is from [`scrape_port::wanted`].
 pub async fn ensure(segments: &[Segment], input: &[String]) -> Vec<Problem> {
     match repair(segments, input).await {
-        Ok(problem) => problem.into_iter().collect(),
+        Ok(()) => Vec::new(),
         Err(error) => {
             vec![Problem::note("net-docker-user", format!("traffic between hosts may be dropped: {error}"))]
         }
@@ -33,40 +33,21 @@ pub async fn uses_nftables() -> bool {
     version.is_ok_and(|version| version.contains("nf_tables"))
 }
 
-/// Removes our chain and the jump to it.
+/// Removes our chains and the jumps to them.
 ///
 /// # Errors
 /// The first command that failed.
 pub async fn forget() -> Result<(), CommandError> {
-    let saved = run("iptables-save", &["-t", "filter"], "").await?;
-    for input in changes(&saved, &[]).into_iter().chain(scrape_port::changes(&saved, &[])) {
-        run("iptables-restore", &["--noflush", "--wait", "5"], &input).await?;
-    }
-    Ok(())
+    super::published::forget().await;
+    repair(&[], &[]).await
 }
 
-async fn repair(segments: &[Segment], input: &[String]) -> Result<Option<Problem>, CommandError> {
+async fn repair(segments: &[Segment], input: &[String]) -> Result<(), CommandError> {
     let saved = run("iptables-save", &["-t", "filter"], "").await?;
-    let nat = run("iptables-save", &["-t", "nat"], "").await?;
     for input in changes(&saved, segments).into_iter().chain(scrape_port::changes(&saved, input)) {
         run("iptables-restore", &["--noflush", "--wait", "5"], &input).await?;
     }
-    Ok((!segments.is_empty() && docker_rules_lost(&saved, &nat)).then(|| {
-        Problem::note(
-            "net-docker-rules-lost",
-            "Docker's own iptables rules were flushed; traffic between members was restored, published ports \
-             and connections to the internet need `systemctl restart docker` (with live-restore no container stops)",
-        )
-    }))
-}
-
-/// Every version of Docker jumps from FORWARD to chains of its own beside `DOCKER-USER`, which we put back ourselves, and
-/// from PREROUTING to the chain that sends published ports to containers.
-fn docker_rules_lost(filter: &str, nat: &str) -> bool {
-    let forwards =
-        |line: &str| line.starts_with("-A FORWARD ") && line.contains("DOCKER") && line != DOCKER_JUMP;
-    let publishes = |line: &str| line.starts_with("-A PREROUTING ") && line.ends_with("-j DOCKER");
-    !filter.lines().any(forwards) || !nat.lines().any(publishes)
+    Ok(())
 }
 
 /// Input of `iptables-restore --noflush`, or nothing if all is as it must be.
@@ -133,8 +114,6 @@ mod tests {
 
     const DOCKER: &str = "*filter\n:FORWARD DROP [0:0]\n:DOCKER-USER - [0:0]\n-A FORWARD -j DOCKER-USER\n";
 
-    const NAT: &str = "*nat\n:DOCKER - [0:0]\n-A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER\n";
-
     fn segments() -> Vec<Segment> {
         let subnet = "172.31.10.0/24".parse().unwrap();
         vec![Segment { bridge: "mu-dbnet".into(), subnet, egress: Egress::Deny }]
@@ -173,15 +152,6 @@ mod tests {
         let input = changes(flushed, &segments()).unwrap();
         assert!(input.contains("-I DOCKER-USER 1 -j MUSTER-FWD\n-I FORWARD 1 -j DOCKER-USER\n"), "{input}");
         assert!(!input.contains(":DOCKER-USER"), "naming it would empty it");
-        assert!(docker_rules_lost(flushed, NAT) && docker_rules_lost(DOCKER, NAT));
-    }
-
-    #[test]
-    fn dockers_own_rules_are_missed_in_either_table() {
-        let old = format!("{DOCKER}-A FORWARD -j DOCKER-ISOLATION-STAGE-1\n");
-        assert!(!docker_rules_lost(&old, NAT), "20.10");
-        assert!(!docker_rules_lost(&format!("{DOCKER}-A FORWARD -j DOCKER-FORWARD\n"), NAT), "28");
-        assert!(docker_rules_lost(&old, "*nat\n:DOCKER - [0:0]\n-A DOCKER -i docker0 -j RETURN\nCOMMIT\n"));
     }
 
     #[test]

@@ -52,6 +52,9 @@ async fn keep(shared: &Shared) {
     let mut plans = shared.plans.subscribe();
     let mut before: Option<Vec<FloatingAddress>> = None;
     let mut taken: BTreeMap<Ipv4Addr, Instant> = BTreeMap::new();
+    // The first pass can take seconds, and the addresses of an earlier agent still serve.
+    let kept = held().await.unwrap_or_default();
+    shared.state().facts.floating = kept;
     loop {
         let plan = plans.borrow_and_update().clone();
         let wanted = plan.as_ref().map(|plan| plan.floating.clone()).unwrap_or_default();

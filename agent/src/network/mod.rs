@@ -7,6 +7,7 @@
 //! | virtual addresses of services | `balancer/` |
 //! | the agent's servers inside containers | `inside/`, `dns/` |
 //! | the entry point | `floating.rs`, `gateway_ports.rs` |
+//! | published ports while Docker's rules are missing | `published.rs` |
 //! | fencing of apps with a standby | `leases.rs` |
 //! | Docker networks | `engine.rs`, `bridges.rs` |
 //! | a drill's darkness | `dark.rs` |
@@ -36,6 +37,7 @@ pub mod leases;
 pub mod links;
 mod mesh;
 pub mod names;
+pub mod published;
 mod raw;
 pub mod reset;
 pub(crate) mod routes;

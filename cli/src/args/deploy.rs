@@ -43,7 +43,7 @@ pub struct RollbackArgs {
     /// Roll back only an app's image, and keep its settings
     #[arg(long)]
     pub image_only: bool,
-    /// Also roll back the access restrictions of routes, and publish ports again
+    /// Also roll back the access restrictions of routes and published ports (admins only)
     #[arg(long, conflicts_with = "image_only")]
     pub remove_restrictions: bool,
     /// Whether to wait

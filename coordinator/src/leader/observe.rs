@@ -1,9 +1,10 @@
 //! Proposes what agents' reports change; what they mean is the core's decision.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_core::observe::awaited;
 use muster_core::observe::reports::from_report;
 use muster_core::state::CaFollower;
 use muster_core::state::command::CommandKind;
@@ -32,6 +33,9 @@ impl Leader {
         let mut applied = self.parts.consensus.watch_applied();
         // By host: a report that changed nothing, and the state that it was compared with.
         let mut settled: BTreeMap<HostId, (LogIndex, Arc<Report>)> = BTreeMap::new();
+        // The hosts of which the state contains a report to this leader.
+        let mut reported = BTreeSet::new();
+        let term = crate::status::term(&self.parts);
         loop {
             sessions.mark_unchanged();
             applied.mark_unchanged();
@@ -47,13 +51,21 @@ impl Leader {
                     continue;
                 }
                 let changes = from_report(&state, &host, &report);
+                let mut is_stored =
+                    state.hosts.get(&host).is_some_and(|row| row.boot.as_ref() == Some(&report.boot));
                 if changes.is_empty() {
-                    settled.insert(host, (state.index, report));
+                    settled.insert(host.clone(), (state.index, report));
                 }
                 drop(state);
                 for change in &changes {
-                    rejected |= !self.propose_command(change).await;
+                    let is_committed = self.propose_command(change).await;
+                    (rejected, is_stored) = (rejected || !is_committed, is_stored && is_committed);
                 }
+                reported.extend(is_stored.then_some(host));
+            }
+            let progress = awaited::change(&self.parts.replica.state(), term, &reported);
+            if let Some(command) = progress {
+                self.propose_command(&command).await;
             }
             // A rejected command is a log entry too, and must not be repeated at the speed of the disk.
             let gather = || {

@@ -231,6 +231,7 @@ impl Control for Controls {
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::View>, Status> {
         let permit = self.permit(&request).await?;
         let (state, stale) = self.read_or_stale(request.get_ref().allow_stale).await?;
+        let state = if stale.is_some() { state } else { crate::status::after_reports(&self.parts).await };
         let (client, only) = (Client::of(&request), request.into_inner().service);
         let mut platform = crate::status::platform(&self.parts, &state, stale)
             .ok_or_else(|| Status::unavailable("the platform is not ready"))?;

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use http::Request;
 use muster_consensus::Status;
+use muster_core::observe::awaited;
 use muster_core::query::metrics;
 use muster_runtime::metrics::{ListenAddress, Page, Reply, flag, serve};
 use muster_runtime::net::Listener;
@@ -81,13 +82,14 @@ fn own(parts: &Parts, status: &Status) -> Page {
 }
 
 async fn with_platform(parts: &Parts, mut page: Page) -> String {
+    let state = crate::status::after_reports(parts).await;
     let permit = COMPUTING.acquire().await;
     add_group(&mut page, &parts.consensus.status());
-    let state = parts.replica.state();
-    let outside = crate::status::outside(parts, &state);
+    let (outside, term) = (crate::status::outside(parts, &state), crate::status::term(parts));
     let encoded = simulated::blocking(move || {
         let _permit = permit;
-        for sample in metrics::platform(&state, &outside) {
+        let current = awaited::in_term(&state, term);
+        for sample in metrics::platform(current.as_ref().unwrap_or(&state), &outside) {
             page.add(sample.metric.name, sample.metric.help, sample.labels, sample.value);
         }
         page.encode()

@@ -1,6 +1,6 @@
 manifest: 1
 name: prometheus
-version: 2
+version: 3
 summary: Collects the metrics of every host and service, and evaluates alert rules.
 homepage: https://prometheus.io
 tested: { run: true, note: "Debian's build of 3.5.3; not 3.13 or the official image" }
@@ -49,10 +49,10 @@ settings:
       enum:
         [AgentUnreachable, BackupArchiveGap, BackupArchiveLagging, BackupFailed, BackupLate, BackupUnverified, BackupVerificationFailed,
          CertificateExpiring, CoordinatorDown, CoordinatorQuorumAtRisk, CoordinatorQuorumLost, DiskFilling,
-         DiskFull, DockerDown, DrillFailed, DrillMissedThreshold, DrillOverdue, EntryPointFailing,
+         DiskFull, DockerDown, DrillFailed, DrillMissedThreshold, DrillOverdue, EngineWarning, EntryPointFailing,
          Failover, HostDown, HostInMaintenance, HostProblem, JobFailed, KeycloakClusterSplit, LogsDropped,
-         MemberRestarting, NotificationsFailing, OperationNeedsOperator, ReplacementsHeld, ReplicationLag, ServiceAtRisk,
-         ServiceDegraded, ServiceDown, ServiceNotStarting, ServiceQuorumLost, StandbyStale, TargetDown]
+         MemberOutOfMemory, MemberRestarting, NotificationsFailing, OperationNeedsOperator, ReplacementsHeld, ReplicationLag,
+         ServiceAtRisk, ServiceDegraded, ServiceDown, ServiceNotStarting, ServiceQuorumLost, StandbyStale, TargetDown]
   runbook_url:
     type: string
     minLength: 1

@@ -114,6 +114,23 @@ groups:
           summary: "{{ $labels.slot }} on {{ $labels.host }} keeps crashing."
           runbook_url: "{{ $externalLabels.runbook }}#memberrestarting"
 
+      - alert: MemberOutOfMemory
+        expr: max by (service, slot, host) (muster_member_warning{warning="out-of-memory"})
+        keep_firing_for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A process of {{ $labels.slot }} on {{ $labels.host }} was killed for lack of memory."
+          runbook_url: "{{ $externalLabels.runbook }}#memberoutofmemory"
+
+      - alert: EngineWarning
+        expr: max by (service, slot, host, warning) (muster_member_warning{warning!="out-of-memory"})
+        for: 30s
+        keep_firing_for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.slot }} on {{ $labels.host }} reports {{ $labels.warning }}."
+          runbook_url: "{{ $externalLabels.runbook }}#enginewarning"
+
       - alert: KeycloakClusterSplit
         expr: min by (service) (vendor_cluster_size{job="keycloak"}) < max by (service) (muster_service_members_ready)
         for: 5m

@@ -40,6 +40,8 @@ pub enum FailureCause {
         /// The name of the action.
         action: String,
     },
+    /// The kernel recently killed one of its processes for lack of memory. It may still run.
+    OutOfMemory,
     /// A cause that only a newer version knows.
     #[serde(other)]
     Other,
@@ -52,6 +54,7 @@ impl fmt::Display for FailureCause {
             Self::Exited { exit_code, .. } => write!(f, "exited with code {exit_code} (out of memory)"),
             Self::NotReady => f.write_str("running but not ready"),
             Self::Reload { action } => write!(f, "cannot load its configuration (action `{action}` fails)"),
+            Self::OutOfMemory => f.write_str("ran out of memory"),
             Self::Other => f.write_str("failed"),
         }
     }

@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 pub const ENTRY_FEATURE: &str = "entry-points";
 /// The code of the host condition that a floating address cannot be configured.
 pub const FLOATING_ADDRESS_FAILED: &str = "floating-address";
+/// The code of the host condition that no published port can be reached.
+pub const PORTS_UNREACHABLE: &str = "net-ports-unreachable";
+/// The code of the health reason that no host can take a gateway's floating address.
+pub const ENTRY_UNUSABLE: &str = "entry-unusable";
 
 /// An address that moves between the hosts of a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,7 +21,7 @@ pub fn with_failure(mut seen: Observed, status: &MemberStatus, stored: Option<&O
         // The result of a job has its exit code.
         FailureCause::Exited { .. } => !seen.running && status.finished.is_none(),
         FailureCause::Reload { .. } => true,
-        FailureCause::NotReady | FailureCause::Other => false,
+        FailureCause::NotReady | FailureCause::OutOfMemory | FailureCause::Other => false,
     };
     if explains {
         let separator = if seen.detail.is_empty() { "" } else { "; " };
@@ -30,7 +30,7 @@ pub fn with_failure(mut seen: Observed, status: &MemberStatus, stored: Option<&O
     // The agent limits how often it reads the log of a running container. Other lines alone are no change.
     let is_repeated = |stored: &&Observed| {
         let same_cause = stored.failure.as_ref().is_some_and(|earlier| earlier.cause == failure.cause);
-        same_cause && failure.cause != FailureCause::NotReady && stored.differs_only_in_failure(&seen)
+        same_cause && failure.cause != FailureCause::NotReady && stored.differs_only_in_diagnostics(&seen)
     };
     seen.failure = stored.filter(is_repeated).and_then(|stored| stored.failure.clone()).or(Some(failure));
     seen

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use muster_model::ids::{Generation, HostId, MemberId};
 use muster_model::observed::{ContainerState, MemberStatus, Report, TaskAnswer};
+use muster_model::plan::PORTS_UNREACHABLE;
 
 use super::failures::with_failure;
-use crate::kinds;
+use super::findings;
+use crate::kinds::{self, gateway::routes::is_gateway};
 use crate::model::observed::Observed;
 use crate::state::command::{Command, CommandKind, Observation};
 use crate::state::{Host, Member, Phase, State};
@@ -86,7 +88,12 @@ fn observation(state: &State, id: &HostId, report: &Report) -> Option<Command> {
         .filter(known)
         .filter_map(|status| {
             let row = state.members.get(&status.member)?;
-            let seen = interpret(state, row, status, report.engine.answering)?;
+            let mut seen = interpret(state, row, status, report.engine.answering)?;
+            seen.findings = findings::of(state, row, status);
+            if seen.ready && is_unreachable_gateway(state, row, report) {
+                (seen.ready, seen.caught_up) = (false, false);
+                "its ports are unreachable: Docker's firewall rules are missing".clone_into(&mut seen.detail);
+            }
             // A coordinator of 0.1 would not store it.
             let seen =
                 if state.pins_images() { with_failure(seen, status, row.observed.as_ref()) } else { seen };
@@ -112,6 +119,12 @@ fn observation(state: &State, id: &HostId, report: &Report) -> Option<Command> {
         gone,
         answers,
     })))
+}
+
+/// Other members with a published port stay ready: they still serve the platform, and a failover would cost more.
+fn is_unreachable_gateway(state: &State, row: &Member, report: &Report) -> bool {
+    report.conditions.iter().any(|it| it.code == PORTS_UNREACHABLE)
+        && state.services.get(&row.slot.service).is_some_and(|service| is_gateway(&service.spec))
 }
 
 /// The same as before, but now from an agent that knows what is asked of the member.

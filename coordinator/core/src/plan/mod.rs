@@ -10,6 +10,7 @@ pub(crate) mod draft;
 mod entry;
 pub(crate) mod links;
 mod others;
+mod probes;
 pub(crate) mod routing;
 pub(crate) mod rules;
 pub(crate) mod secret_versions;
@@ -147,7 +148,10 @@ impl<'a> Plans<'a> {
                 .filter(|(id, row)| !is_guarded(state, *id, row))
                 .map(|(id, _)| *id)
                 .collect(),
-            probes: active.iter().filter_map(|(id, row)| Some((*id, fences::probe(state, row)?))).collect(),
+            probes: active
+                .iter()
+                .flat_map(|(id, row)| probes::added(state, row).map(|it| (*id, it)))
+                .collect(),
             watchdogs: active.iter().filter_map(|(id, row)| Some((*id, watchdog::of(state, row)?))).collect(),
             outdated_setups: active
                 .iter()
@@ -269,7 +273,7 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
     let member = state.members.get(&id)?;
     let rendering = member.rendering.as_ref()?;
     let mut rendered = (*rendering.rendered).clone();
-    rendered.probes.extend(fences::probe(state, member));
+    rendered.probes.extend(probes::added(state, member));
     if has_outdated_setup(state, member) {
         crate::kind::setup::suspend(&mut rendered);
     }

@@ -8,6 +8,7 @@ use crate::placement::scheduler::NoHost;
 
 muster_model::reasons! {
     "kind-not-supported" fn kind_not_supported(kind: &Name) => "this version of Muster does not support the kind `{kind}`";
+    "awaiting-reports" fn awaiting_reports(hosts: &str) => "waiting for a first report from {hosts}";
     "removal-in-progress" fn removal_in_progress() => "being removed";
     "slot-unschedulable" fn slot_unschedulable(hosts: &NoHost) => "{hosts}";
     "shared-volumes-on-other-host" fn volumes_on_other_host(slot: &Slot, owner: &Name) =>

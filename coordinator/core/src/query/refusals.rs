@@ -9,7 +9,7 @@ use muster_spec::{Places, nearest};
 use super::engine_review;
 use crate::apply::SERVICES_MAX;
 use crate::facts::{growth, survivability};
-use crate::facts::{kind_of, layout_of};
+use crate::facts::{kind_of, layout_of, service_facts};
 use crate::kind::Problem;
 use crate::model::program::kind_name;
 use crate::placement::scheduler::{Exclusion, NoHost};
@@ -160,7 +160,8 @@ fn change_of(state: &State, name: &Name, service: &Service, written: &ServiceSpe
     let kind = kind_of(service).filter(|_| !state.members_of(name).is_empty())?;
     let present = growth::as_judged(state, name, as_served(state, name, service, written), written);
     let Err(problem) = kind.may_become(name, &present, written) else {
-        return growth::refusal(state, name, written);
+        let of_data = || kind.data_refusal(&service_facts(state, name, state.at)?, written);
+        return growth::refusal(state, name, written).or_else(of_data);
     };
     // An image that never served, mistyped perhaps, left no files that another version could not read.
     let has_files = |of: &Name| state.members_of(of).values().any(|(_, member)| member.has_data);

@@ -137,7 +137,7 @@ fn notes(state: &State, name: &Name, row: &Service, to: Revision, scope: Scope) 
     }
     if scope == Scope::Restricted && state.restored(name, to, scope) != state.restored(name, to, Scope::All) {
         notes.push(
-            "the present access restrictions stay; pass `--remove-restrictions` to roll them back too"
+            "the present access restrictions stay; an admin can pass `--remove-restrictions` to roll them back too"
                 .to_owned(),
         );
     }

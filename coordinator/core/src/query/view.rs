@@ -1,6 +1,6 @@
 //! Builds the views that operators are shown, from the state and from what only the leader knows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use muster_model::compat;
@@ -17,7 +17,7 @@ use crate::facts::secrets::not_set;
 use crate::facts::settings;
 use crate::facts::survivability::promises;
 use crate::facts::{
-    brake, child_peers, kind_of, needed_secrets, peers_of, placed_layout, restore, service_facts,
+    brake, child_peers, kind_of, needed_secrets, peers_of, placed_layout, policy_of, restore, service_facts,
 };
 use crate::kind::{Endpoint, ServiceFacts};
 use crate::placement::scheduler::choose;
@@ -150,7 +150,10 @@ fn host(state: &State, local: &Local, id: &HostId, host: &Host) -> HostView {
         address: host.address.to_string(),
         zone: host.zone.clone(),
         labels: host.labels.clone(),
-        liveness: local.liveness.get(id).copied().unwrap_or(agreed),
+        liveness: match state.awaited.hosts.contains(id) && host.is_up() {
+            true => Liveness::Suspect,
+            false => local.liveness.get(id).copied().unwrap_or(agreed),
+        },
         since: host.since,
         scheduling: host.scheduling,
         rests: rests(state, id),
@@ -215,6 +218,7 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         if restore::incompleteness(state, name).is_some() {
             health.word = health.word.max(HealthWord::Degraded);
         }
+        super::reachability::add(state, name, &mut health);
         if health.word >= HealthWord::Critical {
             health.reasons.splice(..0, super::outage::reasons(state, name, local.now));
         }
@@ -224,6 +228,9 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
             health.word = health.word.max(HealthWord::Degraded);
             health.reasons.push(reason::surplus_member_remains(why));
         }
+    }
+    if let Some(why) = awaited(state, name) {
+        health = Health { word: HealthWord::Unknown, reasons: vec![why] };
     }
     let of_service = state.members.of(name);
     let mut members: Vec<MemberView> =
@@ -252,11 +259,20 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         pending,
         members,
         promises: if row.parent.is_none() { promises(state, name, local.now) } else { Vec::new() },
-        details: details(state, name, local.now),
+        details: super::warnings::lines(state, name).chain(details(state, name, local.now)).collect(),
         operation: state.holder(name).filter(|(_, op)| op.service == *name).map(|(id, _)| id),
         endpoints: endpoint_map(endpoints(state, name, None)),
     };
     Some(super::jobs::complete(state, super::backups::complete(state, view, local.now), local.now))
+}
+
+/// Why the stored health of a service cannot be shown yet. That of an owner includes its children's.
+pub(super) fn awaited(state: &State, name: &Name) -> Option<Reason> {
+    let parts = state.children(name).filter(|(_, row)| !policy_of(row).auxiliary).map(|(child, _)| child);
+    let members = parts.chain([name]).flat_map(|part| state.members.of(part));
+    let hosts = members.map(|(_, row)| &row.host).filter(|host| state.awaited.hosts.contains(*host));
+    let hosts: BTreeSet<String> = hosts.map(|host| state.host_name(host)).collect();
+    (!hosts.is_empty()).then(|| reason::awaiting_reports(&Vec::from_iter(hosts).join(", ")))
 }
 
 /// What has to happen before the settings of a database are in effect.
@@ -297,7 +313,7 @@ fn not_placed(state: &State, name: &Name) -> Option<Reason> {
 
 fn member(state: &State, local: &Local, service: &Name, id: MemberId, row: &Member) -> MemberView {
     let host_up = state.hosts.get(&row.host).is_some_and(Host::works);
-    let seen = row.seen().filter(|_| host_up);
+    let seen = row.seen().filter(|_| host_up && !state.awaited.hosts.contains(&row.host));
     let special = super::jobs::condition(state, row);
     let (word, detail) = special.unwrap_or_else(|| condition(state, local, service, row, host_up));
     MemberView {
@@ -342,6 +358,9 @@ fn condition(
     }
     if !host_up {
         return ("unknown", "its host is down".to_owned());
+    }
+    if state.awaited.hosts.contains(&row.host) {
+        return ("unknown", "its host has not reported yet".to_owned());
     }
     if !row.started {
         let why = may_start(state, service, row, local.now).err().map(|why| why.to_string());
@@ -421,11 +440,12 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
     // `muster-backup` waits for every secret that its sidecars wait for, and a held owner for its children.
     let repeats = |row: &Service| {
         let is_held = |parent: &crate::state::ServiceParent| state.held.contains(&parent.owner);
-        row.parent.as_ref().is_some_and(|parent| crate::facts::policy_of(row).auxiliary || is_held(parent))
+        row.parent.as_ref().is_some_and(|parent| policy_of(row).auxiliary || is_held(parent))
     };
     for (name, _) in state.services.iter().filter(|(_, row)| row.removing.is_none() && !repeats(row)) {
         notices.extend(held(state, name).iter().map(|why| format!("{name} is waiting: {why}")));
     }
+    notices.extend(state.services.keys().flat_map(|name| super::warnings::lines(state, name)));
     notices.extend(super::standby::notices(state, local.now));
     notices.extend(super::entry::notices(state));
     notices.extend(super::routes::notices(state, local.now));

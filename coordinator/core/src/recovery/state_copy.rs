@@ -239,7 +239,9 @@ fn forget_unplanned(state: &mut State, host: &HostId, plan: &HostPlan, notes: &m
 }
 
 fn take(row: &mut Member, of_plan: &MemberPlan, note: Option<&RenderingNote>) {
-    let hash = Rendering::hash(&of_plan.rendered, of_plan.guard.as_ref());
+    let mut rendered = of_plan.rendered.clone();
+    rendered.probes.retain(|probe| probe.name != crate::kind::monitor::PROBE);
+    let hash = Rendering::hash(&rendered, of_plan.guard.as_ref());
     let note = note.filter(|note| note.hash == hash);
     row.rendering = Some(Rendering {
         revision: note.map_or(of_plan.revision, |note| note.revision),
@@ -247,7 +249,7 @@ fn take(row: &mut Member, of_plan: &MemberPlan, note: Option<&RenderingNote>) {
         inputs: note.map(|note| note.inputs.clone()).unwrap_or_default(),
         container_hash: of_plan.rendered.container_hash(),
         hash,
-        rendered: Arc::new(of_plan.rendered.clone()),
+        rendered: Arc::new(rendered),
         guard: of_plan.guard.clone().map(Arc::new),
         addresses: Vec::new(),
     });

@@ -174,6 +174,57 @@ fn a_rollback_opens_nothing() {
 }
 
 #[test]
+fn a_rollback_widens_no_port_of_an_app() {
+    let restored = |earlier: Value, present: Value| {
+        let [earlier, present] = [earlier, present].map(|ports| {
+            serde_json::from_value::<ServiceSpec>(json!({ "kind": "app", "ports": [ports] })).unwrap()
+        });
+        Scope::Restricted.restored(&earlier, &present).settings["ports"][0].clone()
+    };
+    let on = |port: u16, address: &str| json!({ "port": port, "audience": "public", "publish": address });
+    let open = on(1, "0.0.0.0:80");
+    for narrower in [on(1, "10.0.0.5:80"), on(1, "127.0.0.1:81"), json!({ "port": 1, "audience": "members" })]
+    {
+        assert_eq!(restored(open.clone(), narrower.clone()), narrower);
+    }
+    assert_eq!(restored(open.clone(), on(2, "10.0.0.5:80")), on(1, "10.0.0.5:80"));
+    assert_eq!(restored(open.clone(), json!({ "port": 2 })), json!({ "port": 1 }));
+    assert_eq!(restored(open.clone(), on(1, "0.0.0.0:81")), open);
+    assert_eq!(restored(on(1, "10.0.0.5:80"), open), on(1, "10.0.0.5:80"));
+}
+
+#[test]
+fn a_rollback_opens_a_database_to_no_removed_source() {
+    let database = |allow: &[&str]| {
+        let mut spec = json!({ "kind": "postgres", "tls": "required" });
+        if !allow.is_empty() {
+            spec["publish"] = json!({ "port": 5432, "allow": allow });
+        }
+        spec
+    };
+    let (a, both) = (&["203.0.113.7"][..], &["203.0.113.7", "198.51.100.0/24"][..]);
+    for (format, earlier, present, expected) in [
+        (5, both, a, a),
+        (5, both, &[][..], &[][..]),
+        (5, a, both, a),
+        (5, &[][..], a, &[][..]),
+        (4, both, a, both),
+    ] {
+        let mut world = World::new(3);
+        world.must(CommandKind::RaiseFormat { to: format });
+        for allow in [earlier, present] {
+            world.apply_spec(&spec(json!({ "db": database(allow) })));
+        }
+        let restored = world.state.restored(&name("db"), Revision(1), Scope::default()).unwrap();
+        assert_eq!(
+            restored.settings.get("publish"),
+            database(expected).get("publish"),
+            "{earlier:?}, {present:?}"
+        );
+    }
+}
+
+#[test]
 fn the_live_spec_of_each_example_is_unchanged_when_applied() {
     let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/examples");
     let examples = std::fs::read_dir(directory)

@@ -34,6 +34,7 @@ mod fences;
 mod going_back;
 mod growth;
 mod guards;
+mod health;
 mod history;
 mod host_access;
 mod host_drills;

@@ -26,6 +26,7 @@ mod layout;
 mod lifecycle;
 pub(crate) mod lost_members;
 pub(crate) mod metrics;
+pub mod monitor;
 pub mod parts;
 mod policy;
 pub mod prerequisites;
@@ -53,6 +54,7 @@ pub use failover::Failover;
 pub use fencing::{Fencing, HostLoss, Promotion};
 pub use layout::{Apart, Child, HostPort, Layout, SecretNeed};
 pub use lifecycle::{Lifecycle, UpdateStep};
+pub use monitor::Monitor;
 pub use parts::{GETS_TO_KNOW, REPLACE_DATA_AFTER, others_tell, why_not_ready};
 pub use policy::{Affinity, Policy, Standby};
 pub use procedure::{ProcedureStep, Procedures};
@@ -194,6 +196,11 @@ pub trait Kind: Lifecycle {
         None
     }
 
+    /// See [`Monitor`].
+    fn monitor(&self) -> Option<&dyn Monitor> {
+        None
+    }
+
     /// See [`Procedures`].
     fn procedures(&self) -> Option<&dyn Procedures> {
         None
@@ -235,6 +242,11 @@ impl dyn Kind + '_ {
         written: &ServiceSpec,
     ) -> Result<(), Problem> {
         self.configurable().map_or(Ok(()), |kind| kind.may_become(name, present, written))
+    }
+
+    /// See [`Monitor::refusal`].
+    pub fn data_refusal(&self, service: &ServiceFacts<'_>, spec: &ServiceSpec) -> Option<Problem> {
+        self.monitor()?.refusal(service, spec)
     }
 
     /// See [`Configurable::scaled`].

@@ -17,6 +17,7 @@ mod front;
 mod grow;
 mod guard;
 mod metrics;
+mod monitor;
 mod observe;
 mod reason;
 mod render;
@@ -50,6 +51,7 @@ use crate::kind::defaults::Defaults;
 use crate::kind::engine_version::Versions;
 use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
+use crate::kind::monitor::Monitor;
 use crate::kind::publish::{self, Publish};
 use crate::kind::rotate::{self, Rotation};
 use crate::kind::settings_schema::describe;
@@ -185,6 +187,10 @@ impl Kind for Mariadb {
 
     fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
         decide::survivability(service)
+    }
+
+    fn monitor(&self) -> Option<&dyn Monitor> {
+        Some(self)
     }
 
     fn configurable(&self) -> Option<&dyn Configurable> {

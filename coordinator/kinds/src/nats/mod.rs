@@ -3,6 +3,7 @@
 mod connection;
 mod forget;
 mod metrics;
+mod monitor;
 mod reason;
 mod render;
 mod settings;
@@ -24,6 +25,7 @@ use serde_json::Value;
 use self::settings::Settings;
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::metrics::Source;
+use crate::kind::monitor::{Monitor, blocked_update};
 use crate::kind::settings_schema::describe;
 use crate::kind::{
     Child, Configurable, Endpoint, Kind, Layout, Lifecycle, MemberFacts, Peer, Policy, Problem,
@@ -139,6 +141,10 @@ impl Kind for Nats {
         Survivability { may_lose: may_lose.to_owned(), ..quorum::survivability(service) }
     }
 
+    fn monitor(&self) -> Option<&dyn Monitor> {
+        Some(self)
+    }
+
     fn configurable(&self) -> Option<&dyn Configurable> {
         Some(self)
     }
@@ -167,7 +173,8 @@ impl Lifecycle for Nats {
     }
 
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
-        parts::one_at_a_time(service, |member| self.may_stop(service, member))
+        blocked_update(self, service)
+            .unwrap_or_else(|| parts::one_at_a_time(service, |member| self.may_stop(service, member)))
     }
 
     /// One whose streams are off has no part in them before its new start: of two such servers neither waits for the other.

@@ -18,6 +18,7 @@ mod logical_state;
 mod lower;
 mod memory;
 mod metrics;
+mod monitor;
 mod observe;
 mod outage;
 #[cfg(test)]
@@ -67,6 +68,7 @@ use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::engine_version::Versions;
 use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
+use crate::kind::monitor::Monitor;
 use crate::kind::publish::{self, Publish};
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
@@ -228,6 +230,10 @@ impl Kind for Postgres {
 
     fn survivability(&self, service: &ServiceFacts<'_>) -> Survivability {
         decide::survivability(service, Settings::of(service.spec))
+    }
+
+    fn monitor(&self) -> Option<&dyn Monitor> {
+        Some(self)
     }
 
     fn configurable(&self) -> Option<&dyn Configurable> {

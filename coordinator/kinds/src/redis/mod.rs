@@ -19,6 +19,7 @@ mod mend;
 mod metrics;
 #[cfg(test)]
 mod modes_tests;
+mod monitor;
 mod need;
 mod observe;
 mod occupied;
@@ -67,6 +68,7 @@ use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::engine_version::Versions;
 use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
+use crate::kind::monitor::{Monitor, blocked_update};
 use crate::kind::publish::{self, Publish};
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
@@ -192,6 +194,10 @@ impl Kind for Redis {
         decide::survivability(service, Settings::of(service.spec))
     }
 
+    fn monitor(&self) -> Option<&dyn Monitor> {
+        Some(self)
+    }
+
     fn configurable(&self) -> Option<&dyn Configurable> {
         Some(self)
     }
@@ -239,10 +245,10 @@ impl Lifecycle for Redis {
     }
 
     fn next_update(&self, service: &ServiceFacts<'_>) -> UpdateStep {
-        match growth::founder(service) {
+        blocked_update(self, service).unwrap_or_else(|| match growth::founder(service) {
             Some(founder) => grow::next_update(service, founder),
             None => decide::next_update(service, Settings::of(service.spec)),
-        }
+        })
     }
 
     fn can_grow(&self) -> bool {

@@ -16,6 +16,7 @@ use muster_model::image::query::Pin;
 use muster_model::spec::deployed_app;
 use muster_model::view::RollbackView;
 use muster_proto::control as pb;
+use muster_runtime::identity::Role;
 use tonic::{Request, Response, Status};
 
 use super::changes::started;
@@ -176,6 +177,11 @@ fn plan(
             return Err(refused(&service, "only an app's image can be rolled back alone"));
         }
         (true, false) => require_format(state).map(|()| Scope::Image)?,
+        (false, true) if permit.identity.role != Role::Admin => {
+            return Err(
+                permit.refuse("remove access restrictions: only an admin may pass `--remove-restrictions`")
+            );
+        }
         (false, true) => Scope::All,
         (false, false) => Scope::Restricted,
     };

@@ -112,6 +112,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::HostFacts { host, boot, facts, engine, conditions } => {
             host::facts(state, host, boot, facts, *engine, conditions, meta)?;
         }
+        Kind::AwaitReports(awaited) => state.awaited.clone_from(awaited),
         Kind::HostInventory { host, found } => host::inventory(state, host, found.as_deref(), meta)?,
         Kind::AdoptService(found) => adopt::service(state, found, meta)?,
         Kind::SetScheduling { host, scheduling, outage } => {

@@ -49,17 +49,18 @@ fn note_member(
     let under = if same { seen.generation.counter } else { 0 };
     if let Some(observed) = observed.filter(|_| state.members.get(&id).is_some_and(|m| m.host == seen.host)) {
         super::primaries::note(state, id, observed, meta.at);
+        note_warnings(state, id, observed, meta);
     }
     let Some(member) = state.members.get_mut(id).filter(|m| m.host == seen.host) else { return };
     if member.observed.as_ref() == observed && member.seen_under == under {
         return;
     }
-    // Timers count from `observed_at`: newer log lines must not reset them.
+    // Timers count from `observed_at`: newer log lines and findings must not reset them.
     if let (Some(stored), Some(new)) = (&mut member.observed, observed)
-        && stored.failure != new.failure
-        && stored.differs_only_in_failure(new)
+        && *stored != *new
+        && stored.differs_only_in_diagnostics(new)
     {
-        stored.failure.clone_from(&new.failure);
+        stored.clone_from(new);
         member.seen_under = under;
         return;
     }
@@ -79,6 +80,18 @@ fn note_member(
     super::primaries::note_vacancies(state, &service, meta.at);
     if let Some(text) = text {
         event(state, meta, &about, &text);
+    }
+}
+
+/// A warning is an event when it starts, and not when its numbers change.
+fn note_warnings(state: &mut State, id: MemberId, new: &Observed, meta: LogMeta) {
+    let Some(member) = state.members.get(&id) else { return };
+    let known = || member.observed.iter().flat_map(|seen| &seen.findings.warnings);
+    let is_new = |warning: &&Reason| known().all(|old| old.code() != warning.code());
+    let started: Vec<&Reason> = new.findings.warnings.iter().filter(is_new).collect();
+    let about = member.slot.to_string();
+    for warning in started {
+        event(state, meta, &about, warning);
     }
 }
 

@@ -15,6 +15,7 @@ pub fn of(what: &Kind) -> String {
         Kind::HostLiveness { host, liveness, .. } => format!("host {host} is {liveness:?}"),
         Kind::HostSilence { host, silence } => format!("silence of host {host}: {silence:?}"),
         Kind::HostImpaired { host, impaired, .. } => format!("impairment of host {host}: {impaired:?}"),
+        Kind::AwaitReports(awaited) => format!("await the reports of {} hosts", awaited.hosts.len()),
         Kind::HostFacts { host, .. } => format!("facts of host {host}"),
         Kind::HostInventory { host, found: None } => format!("inventory of host {host} is settled"),
         Kind::HostInventory { host, .. } => format!("inventory of host {host}"),

@@ -4,6 +4,7 @@ pub mod addresses;
 pub mod backup;
 pub mod claims;
 pub mod drill;
+pub mod findings;
 pub mod host_mounts;
 pub mod identity;
 pub mod observed;

@@ -9,6 +9,8 @@ use muster_model::reason::MemberFlag;
 use muster_model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::findings::Findings;
+
 /// A member's condition as State keeps it: quantised, so that Raft is not flooded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observed {
@@ -56,6 +58,9 @@ pub struct Observed {
     /// How its container fails. It has log lines, so no decision reads it and no reason quotes it. Absent in state format 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
+    /// Its warnings, and the size of its data. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Findings::is_empty")]
+    pub findings: Findings,
 }
 
 impl Observed {
@@ -84,10 +89,10 @@ impl Observed {
         }
     }
 
-    /// Whether everything that decisions read is the same.
+    /// Whether its condition is the same, apart from the failure and the findings.
     #[must_use]
-    pub fn differs_only_in_failure(&self, other: &Self) -> bool {
-        *self == Self { failure: self.failure.clone(), ..other.clone() }
+    pub fn differs_only_in_diagnostics(&self, other: &Self) -> bool {
+        *self == Self { failure: self.failure.clone(), findings: self.findings.clone(), ..other.clone() }
     }
 
     /// Whether this stored observation says the same as `new`, in whichever format it was stored.

@@ -96,6 +96,8 @@ pub enum CommandKind {
         /// The agent's run, if it is up.
         boot: Option<BootId>,
     },
+    /// Records which hosts have not reported to the leader yet. Only in state format 5.
+    AwaitReports(super::AwaitedReports),
     /// What the other hosts report about a host that is down.
     HostSilence {
         /// The host.

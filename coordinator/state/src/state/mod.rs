@@ -1,6 +1,7 @@
 //! What Raft replicates: the tables, and how they are read. Changed by `apply` only.
 
 mod act;
+mod awaited;
 mod backups;
 mod blocks;
 mod ca;
@@ -44,6 +45,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::rollback::Scope;
 
+pub use awaited::AwaitedReports;
 pub use backups::{
     AppPause, BackupAttempt, BackupChange, BackupRef, BackupRequest, BackupRun, Lineage, PauseStep,
     RunProgress, Runner, ServiceBackups, VerifyRequest, VerifyRun,
@@ -111,6 +113,9 @@ pub struct State {
     pub platform: Option<Platform>,
     /// Hosts by identity.
     pub hosts: BTreeMap<HostId, Host>,
+    /// The hosts that have not reported to the leader yet. Only in state format 5.
+    #[serde(default, skip_serializing_if = "AwaitedReports::is_unset")]
+    pub awaited: AwaitedReports,
     /// Blocks of each network, by their subnet.
     pub blocks: BTreeMap<Name, Blocks>,
     /// Services by name, children and internal ones too.
@@ -191,8 +196,12 @@ impl State {
         scope: Scope,
     ) -> Option<muster_model::spec::ServiceSpec> {
         let row = self.services.get(name)?;
-        let scope = if self.format < format::FORMAT_4 { Scope::All } else { scope };
-        Some(scope.restored(row.previous.get(&to)?, &row.spec))
+        let earlier = row.previous.get(&to)?;
+        Some(match self.format {
+            ..format::FORMAT_4 => Scope::All.restored(earlier, &row.spec),
+            format::FORMAT_4 => scope.restored_in_format_4(earlier, &row.spec),
+            _ => scope.restored(earlier, &row.spec),
+        })
     }
 
     /// The spec in force.

@@ -5,7 +5,7 @@ use crate::facts::brake;
 use crate::state::State;
 
 pub fn add(samples: &mut Samples, state: &State) {
-    for host in state.hosts.values() {
+    for (_, host) in state.hosts.iter().filter(|(id, _)| !state.awaited.hosts.contains(*id)) {
         let name = ("host", host.name.as_str());
         let mut of = samples.with(&[name]);
         of.flag("muster_host_up", "0 once the host is declared down.", host.is_up());

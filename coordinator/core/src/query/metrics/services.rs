@@ -1,5 +1,7 @@
 //! The series of services and their members.
 
+use std::collections::BTreeSet;
+
 use muster_model::ids::Name;
 use muster_model::time::Timestamp;
 use muster_model::view::ServiceView;
@@ -10,6 +12,7 @@ use crate::facts::{jobs, kind_of, service_facts, survivability};
 use crate::kind::{Kind, ServiceFacts, parts};
 use crate::model::program;
 use crate::query::view::{self, Local};
+use crate::query::warnings;
 use crate::state::{OperationKind, RunEnd, Service, State};
 
 const HEALTH_WORDS: [&str; 7] = ["healthy", "degraded", "critical", "down", "unknown", "creating", "stopped"];
@@ -29,6 +32,10 @@ pub fn add(samples: &mut Samples, state: &State, now: Timestamp) {
         let labels = [("service", name.as_str()), ("kind", kind_name.as_str())];
         let stopped = state.services.get(state.root(name)).is_some_and(|root| root.stopped);
         add_health(samples, labels, &view, stopped);
+        add_warnings(samples, state, name);
+        if view::awaited(state, name).is_some() {
+            continue;
+        }
         let mut of = samples.with(&labels);
         let ready = facts.members.iter().filter(|member| parts::is_ready(member)).count();
         of.count("muster_service_members", "Members that the spec asks for.", facts.slots as usize);
@@ -69,6 +76,16 @@ fn add_health(
     }
     let owner = ("owner", view.owner.as_ref().map_or("", Name::as_str));
     samples.with(&[service, kind, owner]).flag("muster_service_info", "The service's kind and owner.", true);
+}
+
+fn add_warnings(samples: &mut Samples, state: &State, name: &Name) {
+    let series = warnings::of(state, name)
+        .map(|(member, warning)| (member.slot.to_string(), state.host_name(&member.host), warning.code()));
+    for (slot, host, code) in series.collect::<BTreeSet<_>>() {
+        let mut of =
+            samples.with(&[("service", name.as_str()), ("slot", &slot), ("host", &host), ("warning", code)]);
+        of.flag("muster_member_warning", "Present while a member has this warning.", true);
+    }
 }
 
 fn add_job(samples: &mut Samples, name: &Name, service: &Service) {

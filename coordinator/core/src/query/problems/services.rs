@@ -1,5 +1,7 @@
 //! The problems of services. Those of a child service count as its owner's.
 
+use std::collections::BTreeMap;
+
 use muster_model::observed::FailureCause;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{
@@ -7,8 +9,10 @@ use muster_model::view::{
 };
 
 use super::hosts;
+use crate::observe::findings::OUT_OF_MEMORY;
 use crate::query::creating::RESTARTS_MAX;
 use crate::query::metrics::is_rolling;
+use crate::query::warnings;
 use crate::state::{Host, RunEnd, State};
 
 /// How long a failover is listed.
@@ -47,6 +51,7 @@ pub fn all(state: &State, view: &PlatformView) -> Vec<ProblemView> {
                 .next();
             problems.push(group.health(other));
         }
+        problems.extend(group.warnings(crash_loop.as_ref()));
         problems
             .extend([failover, crash_loop, group.failed_job(), group.failing_entry()].into_iter().flatten());
     }
@@ -170,6 +175,28 @@ impl Group<'_> {
                 format!("{} is in a crash loop", slot.service),
             )
         })
+    }
+
+    /// One problem for each type of warning.
+    fn warnings(&self, crash_loop: Option<&ProblemView>) -> Vec<ProblemView> {
+        let mut problems: BTreeMap<&str, ProblemView> = BTreeMap::new();
+        for (member, warning) in self.parts.iter().flat_map(|part| warnings::of(self.state, &part.name)) {
+            let (code, slot) = (warning.code(), &member.slot);
+            let first = || match code {
+                OUT_OF_MEMORY => ProblemView {
+                    cause: crash_loop.map(|it| it.id.clone()),
+                    command: format!("muster logs {slot}"),
+                    ..self.problem(ProblemType::OutOfMemory, code, format!("{slot} ran out of memory"))
+                },
+                _ => self.problem(ProblemType::EngineWarning, code, format!("{slot}: {warning}")),
+            };
+            problems
+                .entry(code)
+                .or_insert_with(first)
+                .details
+                .push(warnings::line(self.state, member, warning));
+        }
+        problems.into_values().collect()
     }
 
     fn failed_job(&self) -> Option<ProblemView> {

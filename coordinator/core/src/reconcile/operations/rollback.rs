@@ -3,7 +3,7 @@
 use muster_model::ids::{Name, Revision};
 use muster_model::spec::{RouteSpec, ServiceSpec};
 
-use crate::facts::{growth, kind_of, references, revisions, settings};
+use crate::facts::{growth, kind_of, references, revisions, service_facts, settings};
 use crate::kind::Problem;
 use crate::kinds::gateway::routes;
 use crate::model::claims;
@@ -55,7 +55,8 @@ pub fn rollback_refusal(state: &State, service: &Name, kind: &OperationKind) -> 
     let (row, to) = (state.services.get(service)?, &revisions::restored_by(state, service, kind)?);
     let refused = growth::rollback_refusal(state, service, to)
         .or_else(|| unreadable(service, row, to))
-        .or_else(|| irrevocable(state, service, row, to));
+        .or_else(|| irrevocable(state, service, row, to))
+        .or_else(|| kind_of(row)?.data_refusal(&service_facts(state, service, state.at)?, to));
     let refused = refused.or_else(|| dangling(state, row, to)).or_else(|| ungranted(state, to));
     let refused = refused
         .or_else(|| lost_reference(state, service, row, to))

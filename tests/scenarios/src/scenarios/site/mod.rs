@@ -2,6 +2,7 @@
 
 mod bind;
 mod entry;
+mod health;
 mod imported;
 
 mod visitor;
@@ -28,6 +29,16 @@ pub const SCENARIOS: &[Scenario] = &[
         runs: 3,
         medians: &[],
         act: entry::run,
+    },
+    Scenario {
+        name: "true-health",
+        what: "an unusable floating address, flushed firewall rules, warnings, less memory than Redis holds, and health before any report",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["redis-8", "traefik"],
+        runs: 1,
+        medians: &[],
+        act: health::run,
     },
     Scenario {
         name: "volume-move",

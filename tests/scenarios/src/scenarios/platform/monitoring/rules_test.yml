@@ -240,6 +240,18 @@ tests:
           - { labels: '{alertname="JobFailed", service="backup"}', value: 1 }
           - { labels: '{alertname="KeycloakClusterSplit", service="auth"}', value: 1 }
 
+  - name: warnings
+    interval: 1m
+    input_series:
+      - { series: 'muster_member_warning{service="web", slot="web/1", host="h1", warning="out-of-memory"}', values: 1x10 }
+      - { series: 'muster_member_warning{service="db", slot="db/2", host="h2", warning="postgres-old-transaction"}', values: 1x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="MemberOutOfMemory", service="web", host="h1"}', value: 1 }
+          - { labels: '{alertname="EngineWarning", service="db", host="h2"}', value: 1 }
+
   - name: scheduled drills
     interval: 1m
     input_series:

@@ -1,0 +1,249 @@
+//! `healthy` is true for visitors, what precedes an outage is reported, and stored health is not shown as current.
+
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use muster_model::view::{EventView, HealthWord, ProblemType};
+use muster_testbed::Host;
+use serde_json::{Value, json};
+
+use super::{SOON, place_of, remove, shell};
+use crate::cli::{Cli, code_in};
+use crate::clock::{step, wait};
+use crate::platform::{Platform, exec};
+use crate::scenarios::hosts::faults::starts;
+use crate::scenarios::hosts::partial_faults::condition;
+use crate::scenarios::network::audiences::container;
+use crate::specs;
+
+const REPAIRED: Duration = Duration::from_secs(30);
+const WEB: &str = r#"  web:
+    kind: app
+    image: muster/busybox:1.35
+    command: [sh, -c, "echo welcome >/tmp/index.html; httpd -p 8082 -h /tmp; exec httpd -f -p 8080 -h /tmp"]
+    replicas: 3
+    networks: [proxy, dbnet]
+    ports: ["8081:8080", "127.0.0.1:8082:8082"]
+    resources: { memory: 32MiB }
+    stop: { timeout: 1s }
+    update: { soak: 1s }
+    routes: [{ host: web.example.test, port: 8080, redirect_https: false }]
+"#;
+const DATABASE: &str =
+    "  db:\n    kind: postgres\n    mode: single\n    parameters: { autovacuum_freeze_max_age: 100000 }\n";
+/// A native table of that name keeps iptables, and so any repair, from working.
+const FOREIGN_NAT: &str = "nft 'flush ruleset; add table ip nat; add chain ip nat PREROUTING { type filter hook input priority 5; }'";
+
+pub fn run(platform: &Platform) -> Result<Value> {
+    let address = platform.hosts()?.iter().map(Host::join_segment).collect::<Result<Vec<_>>>()?[0];
+    let spec = |address: Ipv4Addr, more: &str| {
+        let edge = format!(
+            "  edge:\n    kind: gateway\n    replicas: 2\n    entry: {{ floating: {{ provider: arp, address: {address} }} }}\n"
+        );
+        specs::platform(&platform.settings, &[edge, WEB.to_owned(), more.to_owned()])
+    };
+    let with_cache = |memory: &str| {
+        spec(
+            address,
+            &format!(
+                "{DATABASE}  cache:\n    kind: redis\n    mode: single\n    resources: {{ memory: {memory} }}\n"
+            ),
+        )
+    };
+    step("an unusable floating address", || {
+        unusable_address(platform, &spec(Ipv4Addr::new(192, 0, 2, 77), ""))
+    })?;
+    step("apply", || platform.apply(&with_cache("256MiB")))?;
+    step("a child process is killed for memory", || killed_child(platform))?;
+    step("an old transaction", || old_transaction(platform))?;
+    step("less memory than Redis holds", || shrunk_cache(platform, &with_cache("96MiB")))?;
+    step("flushed rules are replaced", || flushes(platform, address))?;
+    step("the address leaves a host that cannot be repaired", || beyond_repair(platform, address))?;
+    step("no health before a report", || unreported(platform))?;
+    step("a rollback reopens no port", || rollback(platform, &with_cache("256MiB")))?;
+    remove(platform, &["web", "edge", "db", "cache"])?;
+    Ok(json!({}))
+}
+
+fn visit(address: Ipv4Addr, port: u16) -> Result<()> {
+    let mut stream = TcpStream::connect_timeout(&(address, port).into(), Duration::from_secs(1))?;
+    stream.set_read_timeout(Some(Duration::from_secs(3)))?;
+    stream.write_all(b"GET / HTTP/1.0\r\nHost: web.example.test\r\n\r\n")?;
+    let mut page = String::new();
+    stream.read_to_string(&mut page)?;
+    ensure!(page.contains("welcome"), "{page}");
+    Ok(())
+}
+
+fn holder(platform: &Platform) -> Result<Host> {
+    let entry = platform.status()?.entry_points.pop().context("no entry point")?;
+    platform.testbed.host(entry.hosts.first().context("no host has the address")?)
+}
+
+fn unusable_address(platform: &Platform, spec: &str) -> Result<()> {
+    let path = platform.write_spec("spec.yaml", spec)?;
+    let output = platform.cli.output(&["-o", "json", "--yes", "apply", &path.to_string_lossy()])?;
+    ensure!(code_in(&output).as_deref() == Some("entry-unusable"), "{output:?}");
+    let health = platform.service("edge")?.health;
+    let names_cause = health.reasons.iter().any(|it| it.text().contains("no interface is in the network"));
+    ensure!(health.word == HealthWord::Down && names_cause, "{health:?}");
+    Ok(())
+}
+
+/// Waits for a warning as a notice, a problem and an event.
+fn warned(platform: &Platform, problem: ProblemType, code: &str, text: &str) -> Result<()> {
+    wait(code, 2 * REPAIRED, || {
+        let status = platform.status()?;
+        ensure!(status.notices.iter().any(|it| it.contains(text)), "{:?}", status.notices);
+        ensure!(
+            status.problems.iter().any(|it| it.code == problem && it.id.starts_with(code)),
+            "{:?}",
+            status.problems
+        );
+        Ok(())
+    })?;
+    let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "500"])?;
+    let count = events.iter().filter(|event| event.code == code).count();
+    ensure!(count == 1, "{count} events {code}");
+    Ok(())
+}
+
+fn killed_child(platform: &Platform) -> Result<()> {
+    let (host, _) = place_of(platform, "web")?;
+    let before = starts(&host)?;
+    shell(platform, "web", "for n in 1 2 3; do dd if=/dev/zero of=/dev/null bs=200M count=1 || true; done")?;
+    warned(platform, ProblemType::OutOfMemory, "out-of-memory", "killed for lack of memory")?;
+    ensure!(starts(&host)? == before, "the container did not keep running");
+    Ok(())
+}
+
+fn old_transaction(platform: &Platform) -> Result<()> {
+    let psql = "psql -XAtq -h /run/postgresql -U postgres";
+    let (host, name) = place_of(platform, "db")?;
+    let open = format!("{psql} -c 'BEGIN' -c 'SELECT txid_current()' -c 'SELECT pg_sleep(600)'");
+    host.docker(&["exec", "-d", &name, "sh", "-c", &open], SOON)?;
+    let pid = wait("the open transaction", SOON, || {
+        let pid = shell(
+            platform,
+            "db",
+            &format!("{psql} -c \"SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'\""),
+        )?;
+        Ok(pid.trim().parse::<u32>()?)
+    })?;
+    let burn = "DO $$ BEGIN FOR i IN 1..220000 LOOP PERFORM txid_current(); COMMIT; END LOOP; END $$";
+    shell(platform, "db", &format!("{psql} -c 'SET synchronous_commit = off' -c '{burn}'"))?;
+    warned(
+        platform,
+        ProblemType::EngineWarning,
+        "postgres-old-transaction",
+        &format!("pid {pid} (user postgres"),
+    )?;
+    warned(platform, ProblemType::EngineWarning, "postgres-transaction-id-age", "is over 200000")?;
+    shell(platform, "db", &format!("{psql} -c 'SELECT pg_terminate_backend({pid})'")).map(drop)
+}
+
+fn shrunk_cache(platform: &Platform, spec: &str) -> Result<()> {
+    let client = "REDISCLI_AUTH=$(cat /muster/secrets/admin) redis-cli -e --user muster-admin";
+    shell(platform, "cache", &format!("{client} setrange large 70000000 x"))?;
+    let path = platform.write_spec("smaller.yaml", spec)?;
+    wait("the plan is refused", REPAIRED, || {
+        let output = platform.cli.output(&["plan", &path.to_string_lossy()])?;
+        let text = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
+        ensure!(!output.status.success() && text.contains("cache/1 holds about"), "{text}");
+        Ok(())
+    })?;
+    ensure!(platform.apply(spec).is_err() && platform.service("cache")?.revision.0 == 1, "it was applied");
+    Ok(())
+}
+
+fn restart_docker(platform: &Platform, host: &Host) -> Result<()> {
+    host.engine_kill()?;
+    host.engine_start()?;
+    host.wait_for_engine()?;
+    wait("the substitutes are removed", REPAIRED, || {
+        ensure!(!exec(host, &["iptables-save"])?.contains("MUSTER-PUB"));
+        ensure!(condition(&platform.status()?, host, "net-docker-rules-lost").is_none());
+        Ok(())
+    })
+}
+
+fn flushes(platform: &Platform, address: Ipv4Addr) -> Result<()> {
+    let host = holder(platform)?;
+    let running = starts(&host)?;
+    let reachable = || {
+        visit(address, 80)?;
+        visit(host.address(), 8081)?;
+        exec(&host, &["timeout", "2", "bash", "-c", ": </dev/tcp/127.0.0.1/8082"]).map(drop)
+    };
+    reachable()?;
+    for flush in ["iptables -t nat -F DOCKER", "iptables -P FORWARD DROP; iptables -F", "nft flush ruleset"] {
+        exec(&host, &["sh", "-ec", flush])?;
+        wait(flush, REPAIRED, reachable)?;
+    }
+    ensure!(
+        starts(&host)? == running && holder(platform)?.name() == host.name(),
+        "the repair moved something"
+    );
+    let web = platform.service("web")?;
+    let member = web.members.iter().find(|it| it.host.as_str() == host.name()).context("no member")?;
+    host.docker(&["rm", "-f", &container(&host, member)?], SOON)?;
+    wait("a new container's port", 2 * REPAIRED, reachable)?;
+    exec(&host, &["iptables", "-A", "DOCKER-USER", "-p", "tcp", "--dport", "8080", "-j", "DROP"])?;
+    ensure!(visit(host.address(), 8081).is_err(), "the operator's rule is bypassed");
+    exec(&host, &["iptables", "-D", "DOCKER-USER", "-p", "tcp", "--dport", "8080", "-j", "DROP"])?;
+    restart_docker(platform, &host)?;
+    reachable()
+}
+
+fn beyond_repair(platform: &Platform, address: Ipv4Addr) -> Result<()> {
+    let host = holder(platform)?;
+    exec(&host, &["sh", "-ec", FOREIGN_NAT])?;
+    wait("the site responds again", 2 * REPAIRED, || visit(address, 80))?;
+    ensure!(holder(platform)?.name() != host.name(), "the address has not moved");
+    for service in ["edge", "web"] {
+        ensure!(platform.service(service)?.health.word != HealthWord::Healthy, "{service} is healthy");
+    }
+    exec(&host, &["nft", "delete", "table", "ip", "nat"])?;
+    restart_docker(platform, &host)?;
+    platform.wait_healthy("edge", SOON).map(drop)
+}
+
+fn rollback(platform: &Platform, spec: &str) -> Result<()> {
+    let (config, host) = (platform.testbed.config(), place_of(platform, "web")?.0);
+    let context = config.dir.join("on-call.context.json");
+    platform.cli.run(&[
+        "operator",
+        "add",
+        "on-call",
+        "--role",
+        "operator",
+        "--out",
+        &context.to_string_lossy(),
+    ])?;
+    let operator = Cli::new(&config.bin_dir.join("muster"), &context);
+    platform.apply(&spec.replace("\"8081:", "\"127.0.0.1:8081:"))?;
+    let refused = operator.output(&["--yes", "service", "rollback", "web", "--remove-restrictions"])?;
+    ensure!(String::from_utf8_lossy(&refused.stderr).contains("only an admin"), "{refused:?}");
+    operator.run(&["--yes", "service", "rollback", "web"])?;
+    ensure!(visit(host.address(), 8081).is_err(), "the port is open again");
+    Ok(())
+}
+
+fn unreported(platform: &Platform) -> Result<()> {
+    let hosts = platform.hosts()?;
+    let each = |act: fn(&Host, &str) -> Result<()>, unit| hosts.iter().try_for_each(|host| act(host, unit));
+    platform.wait_healthy("web", SOON)?;
+    platform.leading_coordinator()?.unit_restart("muster-coordinator")?;
+    let word = platform.service("web")?.health.word;
+    ensure!(word == HealthWord::Healthy, "web is {word} after a change of leader");
+    each(Host::unit_stop, "muster-coordinator")?;
+    each(Host::unit_stop, "muster-agent")?;
+    each(Host::unit_start, "muster-coordinator")?;
+    let status = wait("a quorum", SOON, || platform.status())?;
+    let words: Vec<_> = status.services.iter().map(|it| (&it.name, it.health.word)).collect();
+    ensure!(words.iter().all(|(_, word)| *word == HealthWord::Unknown), "without any agent: {words:?}");
+    each(Host::unit_start, "muster-agent")?;
+    ["web", "edge", "db"].iter().try_for_each(|name| platform.wait_healthy(name, SOON).map(drop))
+}
