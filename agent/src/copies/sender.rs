@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use muster_model::ids::MemberId;
+use muster_model::observed::Impairment;
 use muster_model::plan::{
     COPY_PORT, CopyProblem, CopyProgress, CopySchedule, CopyStage, HostPlan, SendOrder, Sent,
 };
@@ -182,6 +183,10 @@ impl Sender {
     async fn step(&mut self, order: &SendOrder) -> Result<Duration, CopyProblem> {
         rsync::require("member's")?;
         let started = Instant::now();
+        // A takeover is imminent, and this host cannot store the plan that orders its last pass.
+        if self.shared.state().disk.fault().is_some_and(|(cause, _)| cause == Impairment::DiskFailing) {
+            self.due = self.due.min(self.rested.max(started + PAUSE));
+        }
         let schedule = order.schedule.filter(|_| started >= self.due);
         if order.stage != CopyStage::Moving {
             (self.status.caught_up, self.live_passes) = (false, 0);
@@ -208,7 +213,7 @@ impl Sender {
                     started.elapsed() < SHORT_PASS || self.live_passes >= LIVE_PASSES_MAX;
             }
             (_, Some(schedule)) => self.standby_pass(schedule, order.patches).await?,
-            (_, None) => return Ok(order.schedule.map_or(Duration::MAX, |_| self.due - started)),
+            (_, None) => return Ok(order.schedule.map_or(Duration::MAX, |_| PAUSE.min(self.due - started))),
         }
         let until_due = order.schedule.map_or(PAUSE, |_| self.due.saturating_duration_since(Instant::now()));
         Ok(if self.status.caught_up { until_due.clamp(POLL, PAUSE) } else { POLL })

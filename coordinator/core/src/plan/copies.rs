@@ -30,7 +30,8 @@ pub fn all(state: &State) -> AllCopies<'_> {
         if member.is_planned() {
             add_transfer(state, &mut all, *id, member, copy);
             if let Some(previous) = &copy.previous {
-                let order = ReceiveOrder { images: images::of_copy(state, *id, member), ..ReceiveOrder::default() };
+                let order =
+                    ReceiveOrder { images: images::of_copy(state, *id, member), ..ReceiveOrder::default() };
                 all.entry(&previous.host).or_default().receive.insert(*id, order);
             }
         }

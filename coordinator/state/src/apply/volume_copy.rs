@@ -85,6 +85,7 @@ pub fn use_original(
     let new = member(state, name, id)?;
     (new.inherits, new.resumes) = (inherits, resumes);
     let (about, host) = (new.slot.to_string(), new.host.clone());
+    state.left_behind.retain(|original, _| Some(*original) != inherits);
     let note = undone(&state.host_name(&host));
     event(state, meta, &about, &note);
     Ok(())

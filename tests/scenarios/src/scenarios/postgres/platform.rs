@@ -77,13 +77,17 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "kill-primary",
-        what: "the primary's container killed: gap, losses, who acted",
+        what: "the primary's container killed: gap, losses, who acted; then its host loses power, and is fenced",
         tier: Tier::Commit,
         hosts: 3,
         images: &[],
         runs: 10,
         medians: &[("rto_ms", 2_500.0)],
-        act: s::postgres::drills::kill_primary,
+        act: |platform| {
+            let mut samples = s::postgres::drills::kill_primary(platform)?;
+            samples["power_loss"] = s::postgres::fenced::power_loss(platform)?;
+            Ok(samples)
+        },
     },
     super::connecting::SCENARIO,
     Scenario {

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::{SOON, fresh_standby, place_of, remove, shell};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
+use crate::scenarios::waiting::shared_mesh_outage;
 use crate::specs;
 
 /// Appends the time to a file ten times a second, and `stop` as its last write.
@@ -48,6 +49,7 @@ pub fn run(platform: &Platform) -> Result<Value> {
     let third = has_left(second.name(), 2)?;
     platform.cli.run(&["--yes", "host", "uncordon", second.name()])?;
     let standby = step("standby", || apply(STANDBY).and_then(|_| fresh_standby(platform, "files")))?;
+    step("a shared fault moves nothing", || shared_mesh_outage(platform, &third))?;
     let kept = || {
         third
             .exec(&["sh", "-c", "find /var/lib/muster*/ -path '*/quarantine/*' -name sparse"])
