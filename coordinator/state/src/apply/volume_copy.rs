@@ -80,7 +80,7 @@ pub fn use_original(
     standby: MemberId,
     meta: LogMeta,
 ) -> Result<(), Refusal> {
-    let old = member(state, name, standby)?;
+    let old = state.members.get(&standby).ok_or_else(|| unknown("member", standby))?;
     let (inherits, resumes) = (old.inherits, old.resumes);
     let new = member(state, name, id)?;
     (new.inherits, new.resumes) = (inherits, resumes);

@@ -18,8 +18,8 @@ use crate::world::{TICK, name};
 
 const ROUNDS: u32 = 3;
 const NEVER: u64 = u64::MAX / 2;
-/// The time within which an app serves again after its host's disk has stalled, in milliseconds.
-const STALL_TARGET: u64 = 25_000;
+/// The time within which a standby is placed after a disk has stalled, in milliseconds.
+const STALL_TARGET: u64 = 22_000;
 
 /// Runs one seed.
 ///
@@ -230,10 +230,10 @@ impl Run {
     /// Whichever host has the app stalls, until the app stays there.
     fn stall_that_follows(&mut self) -> Result<(), String> {
         for earlier in 0..=FAILOVERS_MAX {
-            let (at, before) = (self.place().ok_or("the app has no member")?, self.serving);
+            let at = self.place().ok_or("the app has no member")?;
             self.world.hosts[at].disk_stall = self.world.now..NEVER;
             self.wait(STALL_TARGET)?;
-            if (self.serving != before) != (earlier < FAILOVERS_MAX) {
+            if (self.place() != Some(at)) != (earlier < FAILOVERS_MAX) {
                 return Err(format!("the wrong reaction to a stalled disk after {earlier} failovers"));
             }
             self.repair()?;

@@ -85,8 +85,7 @@ pub fn choose<'a>(state: &'a State, group: &Group<'_>) -> Result<&'a HostId, Rea
 /// # Errors
 /// The host does not fit.
 pub fn relocation(state: &State, group: &Group<'_>, host: &HostId) -> Result<Vec<(Name, Vec<Act>)>, Reason> {
-    // The owners are stopped or fenced, so nothing waits for their host.
-    replace_owners(state, group, host, true, |member, from| Act::UseCopy { member, from })
+    replace_owners(state, group, host, Volumes::Copies)
 }
 
 /// Retires standbys that have not served, and places successors that use the original volumes on this host.
@@ -94,26 +93,37 @@ pub fn relocation(state: &State, group: &Group<'_>, host: &HostId) -> Result<Vec
 /// # Errors
 /// The host does not fit.
 pub fn reversal(state: &State, group: &Group<'_>, host: &HostId) -> Result<Vec<(Name, Vec<Act>)>, Reason> {
-    replace_owners(state, group, host, false, |member, standby| Act::UseOriginal { member, standby })
+    replace_owners(state, group, host, Volumes::Originals)
+}
+
+/// What the successors start from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Volumes {
+    Copies,
+    Originals,
 }
 
 fn replace_owners(
     state: &State,
     group: &Group<'_>,
     host: &HostId,
-    lost: bool,
-    inherit: impl Fn(MemberId, MemberId) -> Act,
+    volumes: Volumes,
 ) -> Result<Vec<(Name, Vec<Act>)>, Reason> {
     let (mut trial, mut steps) = (state.clone(), Vec::new());
-    // The capacity was reserved and the data is there, so a later cordon or a filling disk does not matter.
-    if let Some(row) =
-        trial.hosts.get_mut(host).filter(|row| group.target() == Some(host) && !row.is_in_maintenance())
-    {
+    // The data is there, so a later cordon or a filling disk does not matter.
+    let has_data = volumes == Volumes::Originals || group.target() == Some(host);
+    if let Some(row) = trial.hosts.get_mut(host).filter(|row| has_data && !row.is_in_maintenance()) {
         (row.scheduling, row.conditions) = (Scheduling::Open, Vec::new());
     }
     let mut add = |trial: &mut State, service: &Name, acts: Vec<Act>| {
         steps.push((service.clone(), acts.clone()));
         try_on(trial, service, acts).map_err(reason::does_not_fit)
+    };
+    // The owners of copies are stopped or fenced, so nothing waits for their host.
+    let lost = volumes == Volumes::Copies;
+    let inherit = |member: MemberId, from: MemberId| match volumes {
+        Volumes::Copies => Act::UseCopy { member, from },
+        Volumes::Originals => Act::UseOriginal { member, standby: from },
     };
     for (member, row) in &group.owners {
         let why = format!("its volumes are now on host {}", state.host_name(host));
