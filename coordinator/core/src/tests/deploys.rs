@@ -12,7 +12,7 @@ use muster_property::committed;
 use serde_json::{Value, json};
 
 use super::runs::{images, is_at};
-use super::{World, name};
+use super::{World, name, spec};
 use crate::model::rollback::Scope;
 use crate::query::spec_file::{Options, parse_with};
 use crate::query::{live_spec, revisions};

@@ -42,7 +42,7 @@ struct Landed {
 
 /// Examples for each format of each package, the first format first. A later one has only messages with what is new;
 /// in those of earlier formats a new field has its default.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 10] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 11] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("builds", vec![builds::first()]),

@@ -164,7 +164,6 @@ fn the_recovery_mechanism_follows_from_the_targets_role_and_report() {
         leads,
         released,
         fenced: false,
-        awaited_until: None,
     };
     let (kill, leader) = (Fault::KillContainer, Target::Leader);
     for (what, seen) in [
