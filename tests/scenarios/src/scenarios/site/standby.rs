@@ -33,8 +33,10 @@ const NOTES: &str = r#"  notes:
           echo "$QUERY_STRING" | dd of=/data/log oflag=append conv=notrunc,fsync 2>/dev/null && printf '\r\nstored'
 "#;
 const AUTOMATIC: &str = "    standby: { failover: automatic }\n";
-const FILL: &str = "cd /data; mkdir tree; head -c 10000000 /dev/urandom | split -a 3 -b 1000 - tree/; \
+const FILL: &str = "cd /data; mkdir tree; for n in $(seq 10000); do echo $n >tree/$n; done; \
     echo end | dd of=sparse bs=1M seek=8192 2>/dev/null";
+/// Leaves no pause between two writes, so that each pass needs a freeze.
+const BUSY: &str = "(while :; do echo line; usleep 3000; done >>/data/busy) >/dev/null 2>&1 &";
 const LOSS_MAX_MS: u64 = 5_000;
 /// The stamps and the sender's figures, with a margin for the other tasks of an idle platform.
 const IDLE_ENTRIES_MAX: u64 = 10;
@@ -66,15 +68,14 @@ pub fn run(platform: &Platform) -> Result<Value> {
     );
     hosts.iter().try_for_each(|host| exec(host, &["sh", "-ec", &fill]).map(drop))?;
     let source = place_of(platform, "notes")?.0;
+    shell(platform, "notes", BUSY)?;
     let loss = step("its host loses power, with all disks 92 % full", || power_loss(platform, &source));
     source.start()?;
     hosts.iter().try_for_each(|host| exec(host, &["rm", FILLER]).map(drop))?;
-    let (lines, lost, lost_ms) = loss?;
+    let loss = loss?;
     settle(platform)?;
     remove(platform, &["notes"])?;
-    Ok(
-        json!({ "sent_mib": sent_mib, "idle_entries": entries, "lines": lines, "lost": lost, "lost_ms": lost_ms }),
-    )
+    Ok(json!({ "sent_mib": sent_mib, "idle_entries": entries, "power_loss": loss }))
 }
 
 /// Returns the MiB that the source has sent.
@@ -129,10 +130,10 @@ fn idle(platform: &Platform) -> Result<u64> {
     Ok(entries)
 }
 
-/// Returns the numbers of acknowledged and of lost lines, and the milliseconds that the lost ones span.
-fn power_loss(platform: &Platform, source: &Host) -> Result<(usize, usize, u64)> {
+/// An outside client appends five lines a second.
+fn power_loss(platform: &Platform, source: &Host) -> Result<Value> {
     let (address, is_over) = (source.address(), AtomicBool::new(false));
-    let (acknowledged, at) = std::thread::scope(|scope| {
+    let (acknowledged, at, standby) = std::thread::scope(|scope| {
         let client = scope.spawn(|| {
             let mut acknowledged = Vec::new();
             while !is_over.load(Ordering::Relaxed) {
@@ -143,9 +144,10 @@ fn power_loss(platform: &Platform, source: &Host) -> Result<(usize, usize, u64)>
             acknowledged
         });
         sleep(Duration::from_secs(20));
+        let standby = platform.service("notes");
         let (at, killed) = (now_ms(), source.kill());
         is_over.store(true, Ordering::Relaxed);
-        killed.and_then(|()| Ok((client.join().map_err(|_| anyhow!("the client panicked"))?, at)))
+        killed.and_then(|()| Ok((client.join().map_err(|_| anyhow!("the client panicked"))?, at, standby)))
     })?;
     let log = wait("the standby serves", SOON, || {
         let host = place_of(platform, "notes")?.0;
@@ -158,7 +160,8 @@ fn power_loss(platform: &Platform, source: &Host) -> Result<(usize, usize, u64)>
     let span = acknowledged.last().zip(lost.first()).map_or(0, |(last, first)| last - first);
     ensure!(acknowledged.len() >= 50, "only {} lines were acknowledged", acknowledged.len());
     ensure!(span <= LOSS_MAX_MS && acknowledged.ends_with(&lost), "fault at {at}, lost {lost:?}");
-    Ok((acknowledged.len(), lost.len(), span))
+    let freeze = standby?.standby.pop().and_then(|it| it.freeze_ms).context("no pass needed a freeze")?;
+    Ok(json!({ "lines": acknowledged.len(), "lost": lost.len(), "lost_ms": span, "freeze_ms": freeze }))
 }
 
 fn append(address: Ipv4Addr, line: u64) -> Result<()> {
