@@ -1,9 +1,10 @@
-"""Runs Patroni in this process, with subclasses of four of its classes: launcher.py PROGRAM CONFIG.
+"""Runs Patroni in this process, with subclasses of five of its classes: launcher.py PROGRAM CONFIG.
 
 The subclasses depend on Patroni's internals, so any other release line runs unmodified.
 """
 # mypy: disable-error-code="import-not-found, misc"
 import contextlib
+import importlib
 import json
 import logging
 import os
@@ -19,6 +20,7 @@ from typing import Any
 import patroni.postgresql  # isort: split
 
 import patroni.api
+import patroni.dcs
 import patroni.exceptions
 import patroni.ha
 import patroni.psycopg
@@ -31,6 +33,7 @@ MONITOR_REPORT = Path("/tmp/replication.json")
 POLL_SECONDS = 0.02
 EXIT_SECONDS = 0.5
 SHARE_SECONDS = 0.45
+OUTAGE_WAIT_SECONDS = 300
 
 
 class ConfigHandler(patroni.postgresql.ConfigHandler):
@@ -84,6 +87,29 @@ class Ha(patroni.ha.Ha):
     # An operator requested the promotion of this member, although it was not the synchronous standby.
     is_forced = False
     streaming: frozenset[str] = frozenset()
+
+    def __init__(self, daemon: Any) -> None:
+        super().__init__(daemon)
+        # Until it has streamed, a replica does not know whether its primary was lost or is still booting.
+        self.awaits_primary_until = time.monotonic() + OUTAGE_WAIT_SECONDS if self.state_handler.role == "replica" else 0.0
+
+    def process_healthy_cluster(self) -> Any:
+        if time.monotonic() < self.awaits_primary_until and self.state_handler.replication_state() == "streaming":
+            self.awaits_primary_until = 0.0
+        return super().process_healthy_cluster()
+
+    def is_healthiest_node(self) -> bool:
+        """After a full outage, an asynchronous replica waits for the members that may have later commits."""
+        if not super().is_healthiest_node():
+            return False
+        if self.sync_mode_is_active() or self.cluster.failover or time.monotonic() >= self.awaits_primary_until:
+            return True
+        known = (self.dcs.failsafe or {}).items()
+        others = [patroni.dcs.RemoteMember(name, {"api_url": url}) for name, url in known if name != self.state_handler.name]
+        absent = [status.member.name for status in self.fetch_nodes_statuses(others) if not status.reachable]
+        if absent:
+            logging.getLogger("muster").warning("not promoting yet: %s may have later commits", ", ".join(absent))
+        return not absent
 
     def has_all_commits(self) -> bool:
         return not self.sync_mode_is_active() or bool(self.cluster.sync.matches(self.state_handler.name, True))
@@ -161,7 +187,9 @@ class RestApiHandler(patroni.api.RestApiHandler):
 def extend() -> None:
     patroni.postgresql.STOP_POLLING_INTERVAL = POLL_SECONDS
     patroni.postgresql.ConfigHandler, patroni.postgresql.Postgresql = ConfigHandler, Postgresql
-    patroni.ha.Ha = Ha
+    # Python's isolated mode leaves this directory out of the path.
+    sys.path.append(str(Path(__file__).parent))
+    patroni.ha.Ha, patroni.ha.Rewind = Ha, importlib.import_module("rewind").Rewind
     # The inherited handler refers to its own name, which therefore cannot be replaced.
     patroni.api.RestApiServer.finish_request = lambda server, request, client: RestApiHandler(request, client, server)
 
