@@ -4,7 +4,7 @@ use std::thread::{sleep, spawn};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use muster_model::view::HealthWord;
+use muster_model::view::{HealthWord, ProblemType};
 use muster_testbed::Host;
 
 use super::client::{Client, delete_objects, longest_gap};
@@ -32,6 +32,10 @@ pub fn run(
     home: &Host,
 ) -> Result<Vec<u64>> {
     let (status, mut processes, mut clients) = (site::settle(platform)?, Vec::new(), Vec::new());
+    // Earlier rounds count toward a service's failover limit.
+    if status.problems.iter().any(|it| it.code == ProblemType::RepairDeferred) {
+        platform.cli.run(&["--yes", "host", "release-hold"])?;
+    }
     for engine in engines {
         clients.push(Client::start(platform, *engine, home, Some(LOAD))?);
     }
