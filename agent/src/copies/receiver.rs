@@ -25,6 +25,8 @@ use crate::storage::copy::store::{Pending, Store};
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 /// A stamp that only confirms an unchanged copy is not written to the disk more often than this.
 const STORE_STAMP_EVERY: Millis = Millis::seconds(9);
+/// How much of a refused stream is read.
+const REFUSED_LEN_MAX: u64 = 1 << 20;
 
 /// A request, its connection, and when that was opened.
 pub struct Call {
@@ -142,7 +144,13 @@ impl Receiver {
                 self.with(move |session| {
                     let outcome =
                         session.stream(header, stamp, &mut BufReader::with_capacity(BUFFER, &stream));
-                    Ok((&stream).write_all(&protocol::frame(&outcome)?)?)
+                    (&stream).write_all(&protocol::frame(&outcome)?)?;
+                    // Closing with unread input resets the connection, and a lost refusal would not be repeated.
+                    if outcome.is_err() {
+                        stream.set_read_timeout(Some(CHECK_EVERY))?;
+                        io::copy(&mut (&stream).take(REFUSED_LEN_MAX), &mut io::sink())?;
+                    }
+                    Ok(())
                 })
                 .await?;
             }
