@@ -221,6 +221,7 @@ fn an_existing_automatic_standby_keeps_its_interval_until_the_owner_accepts() {
     );
     world.apply_spec(&Arc::new(parse_with(&yaml(AUTOMATIC), &released).unwrap().spec));
     world.run_for(Millis::seconds(10));
+    world.restarts.clear();
     let (plan, every) = apply_standby(&mut world, AUTOMATIC, false);
     assert!(every == 60 && plan.contains("every second instead of every minute"), "{plan}");
     let joining = "  blog: { kind: app, image: 'blog:1', standby: { failover: automatic }, \
@@ -268,7 +269,11 @@ fn frequent_passes_are_shown_at_once_and_logged_rarely() {
 #[test]
 fn a_move_shows_its_progress() {
     let mut world = site(&dns());
-    report(&mut world, |copy| copy.sent.progress = Some(CopyProgress { done: 25 << 20, total: 100 << 20 }));
+    let progress = Some(CopyProgress { done: 25 << 20, total: 100 << 20 });
+    let command = report(&mut world, |copy| copy.sent.progress = progress);
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/commands-5-copy-progress.jsonl");
+    let line = committed(&fixture, || encode_command(&command));
+    assert_eq!(encode_command(&decode_command(&line).unwrap()), line);
     let id = world.request("wiki", OperationKind::Replace { slot: 1, confirm_lost: false });
     world.run_for(Millis::seconds(2));
     assert!(world.operation(id.0).status.to_string().ends_with("25 of 100 MiB (25 %)"));
