@@ -212,7 +212,7 @@ fn an_update_stops_if_the_data_has_outgrown_it_since_the_plan() {
 
 #[test]
 fn fewer_shards_and_less_storage_are_refused_too() {
-    let mut world = World::with_redis(1, [1, 2, 3]);
+    let mut world = World::with_redis(1, [11, 21, 31]);
     let usage = crate::model::findings::Usage { bytes: 120 << 20, limit: 1, evicts: false, at: world.now };
     world
         .state
