@@ -113,9 +113,10 @@ pub fn liveness(
     state: &mut State,
     id: &HostId,
     liveness: Liveness,
-    boot: Option<&BootId>,
+    boot: &Option<BootId>,
     meta: LogMeta,
 ) -> Result<(), Refusal> {
+    let boot = boot.as_ref();
     let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
     if host.liveness == liveness && (boot.is_none() || host.boot.as_ref() == boot) {
         return Ok(());
@@ -155,10 +156,11 @@ pub fn liveness(
 pub fn impair(
     state: &mut State,
     id: &HostId,
-    impaired: Option<&Impaired>,
-    boot: Option<&BootId>,
+    impaired: &Option<Impaired>,
+    boot: &Option<BootId>,
     meta: LogMeta,
 ) -> Result<(), Refusal> {
+    let (impaired, boot) = (impaired.as_ref(), boot.as_ref());
     let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
     let before = std::mem::replace(&mut host.impaired, impaired.cloned());
     host.boot = boot.or(host.boot.as_ref()).cloned();

@@ -51,7 +51,7 @@ use muster_model::view::EventView;
 pub use reason::{DOCKER_STOPPED, HOST_DOWN, MEMBER_CHANGED, MEMBER_READY, SERVICE_CREATED};
 pub use swap::supersedes;
 
-use crate::state::command::{Act, Caller, Command, CommandKind, LogMeta, Rejected, Reply};
+use crate::state::command::{Act, Caller, Command, CommandKind as Kind, LogMeta, Rejected, Reply};
 use crate::state::{EVENTS_KEPT, State};
 
 /// Who acts when nobody asked.
@@ -93,7 +93,6 @@ pub fn refusal(state: &State, command: &Command, at: Timestamp) -> Option<Reject
 }
 
 fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply, Refusal> {
-    use CommandKind as Kind;
     let done = Reply { index: meta.index, operation: None, mesh_address: None };
     let actor = command.actor.as_deref().unwrap_or(PLATFORM);
     let started = |id| Reply { operation: Some(id), ..done.clone() };
@@ -103,14 +102,10 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         _ if state.platform.is_none() => return Err(Rejected::NotInitialised.into()),
         Kind::RegisterHost(host) => return host::register(state, host, meta).map(joined),
         Kind::RegisterFoundHost(host) => return host::register_found(state, host, meta).map(joined),
-        Kind::HostLiveness { host, liveness, boot } => {
-            host::liveness(state, host, *liveness, boot.as_ref(), meta)?;
-        }
-        Kind::HostImpaired { host, impaired, boot } => {
-            host::impair(state, host, impaired.as_ref(), boot.as_ref(), meta)?;
-        }
+        Kind::HostLiveness { host, liveness, boot } => host::liveness(state, host, *liveness, boot, meta)?,
+        Kind::HostImpaired { host, impaired, boot } => host::impair(state, host, impaired, boot, meta)?,
         Kind::HostSilence { host, silence, after_outage } => {
-            fence::silence(state, host, *silence, *after_outage, meta)?
+            fence::silence(state, host, *silence, *after_outage, meta)?;
         }
         Kind::HostFacts { host, boot, facts, engine, conditions } => {
             host::facts(state, host, boot, facts, *engine, conditions, meta)?;
@@ -176,9 +171,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::AddForRestore(new) => return swap::add(state, new, actor, meta).map(started),
         Kind::DiscardKept { set } => kept::discard(state, *set, meta)?,
         Kind::DiscardDirectory { host, purge } => kept::discard_directory(state, host, *purge, meta)?,
-        Kind::RecallDirectory(recall) => {
-            return kept::recall_directory(state, recall, actor, meta).map(started);
-        }
+        Kind::RecallDirectory(it) => return kept::recall_directory(state, it, actor, meta).map(started),
         Kind::DismissLeftBehind { service } => left_behind::dismiss(state, service, meta)?,
         Kind::DrillSchedule(change) => drill_schedule::change(state, change, meta)?,
         Kind::Notify(change) => notifications::change(state, change),

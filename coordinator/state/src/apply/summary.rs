@@ -3,6 +3,8 @@
 //! These texts are hashed into the audit chain, which each coordinator computes for itself. Every version must
 //! therefore produce the same ones: do not reword them.
 
+use muster_model::ids::Name;
+
 use crate::state::OperationKind;
 use crate::state::command::CommandKind as Kind;
 
@@ -41,14 +43,7 @@ pub fn of(what: &Kind) -> String {
         Kind::Service { service, acts, .. } => format!("{} steps on service {service}", acts.len()),
         Kind::Observe(observation) => format!("report of host {}", observation.host),
         Kind::PublishPlan { host, counter, .. } => format!("publish plan {counter} of host {host}"),
-        Kind::StartOperation { service, kind: OperationKind::Replace { slot, confirm_lost }, .. } => {
-            let lost = if *confirm_lost { ", whose member is said to be lost for good" } else { "" };
-            format!("replace of {service}/{slot}{lost}")
-        }
-        Kind::StartOperation { service, kind: OperationKind::Procedure(procedure), .. } => {
-            format!("{} of service {service}: {}", procedure.name, procedure.why)
-        }
-        Kind::StartOperation { service, kind, .. } => format!("{} of service {service}", kind.name()),
+        Kind::StartOperation { service, kind, .. } => operation(service, kind),
         Kind::Advance(advance) => format!("advance operation {}", advance.operation),
         Kind::SteerOperation { operation, verb } => format!("{verb:?} operation {operation}"),
         Kind::AnswerOperation { operation, .. } => format!("Continue operation {operation}"),
@@ -102,6 +97,19 @@ pub fn of(what: &Kind) -> String {
         Kind::GiveBlock { host, block } => format!("give block {} to host {host}", block.net),
         Kind::ReleaseBrake => "release the brake".to_owned(),
         Kind::Audit { action } => action.chars().take(1_000).collect(),
+    }
+}
+
+fn operation(service: &Name, kind: &OperationKind) -> String {
+    match kind {
+        OperationKind::Replace { slot, confirm_lost } => {
+            let lost = if *confirm_lost { ", whose member is said to be lost for good" } else { "" };
+            format!("replace of {service}/{slot}{lost}")
+        }
+        OperationKind::Procedure(procedure) => {
+            format!("{} of service {service}: {}", procedure.name, procedure.why)
+        }
+        _ => format!("{} of service {service}", kind.name()),
     }
 }
 
