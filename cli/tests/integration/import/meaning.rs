@@ -74,7 +74,7 @@ fn ha_fails_over_every_service_and_states_the_cost() {
     }
     done.reports("todo", ".edge", "`entry`");
     assert!(done.at("worker/standby").is_null() && done.at("api/standby").is_null());
-    assert_eq!(done.at("web/standby"), &json!({ "failover": "automatic" }));
+    assert_eq!(done.at("web/standby"), &json!({ "every": "1s", "failover": "automatic" }));
 }
 
 #[test]

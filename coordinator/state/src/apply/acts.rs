@@ -45,13 +45,7 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
             Ok(())
         }
         Act::Forget => forget(state, name, meta),
-        Act::ForgetAll => {
-            forget(state, name, meta)?;
-            state.secrets.retain(|secret, _| {
-                !secret_is_of(secret, name) || crate::model::backup::key_owner(secret).is_some()
-            });
-            Ok(())
-        }
+        Act::ForgetAll => forget_with_secrets(state, name, meta),
         Act::Place { slot, member, host, addresses, blocks, joins_existing } => {
             let row = placed(name, *slot, host, addresses, meta);
             place(state, *member, Member { joins_existing: *joins_existing, ..row }, blocks, meta)
@@ -129,6 +123,15 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         }
         Act::UndoDeploy { deploy, to } => revisions::undo_deploy(state, name, *deploy, *to, meta),
     }
+}
+
+/// Keeps the keys of its backups.
+fn forget_with_secrets(state: &mut State, name: &Name, meta: LogMeta) -> Result<(), Refusal> {
+    forget(state, name, meta)?;
+    state
+        .secrets
+        .retain(|secret, _| !secret_is_of(secret, name) || crate::model::backup::key_owner(secret).is_some());
+    Ok(())
 }
 
 fn service<'a>(state: &'a mut State, name: &Name) -> Result<&'a mut Service, Refusal> {

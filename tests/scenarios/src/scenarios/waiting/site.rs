@@ -29,10 +29,13 @@ const WIKI: &str = r#"  wiki:
       - sh
       - -c
       - |
-        mkdir -p /data/cgi-bin; cd /data; touch ready
-        printf '#!/bin/sh\nprintenv QUERY_STRING >>/data/lines && fsync /data/lines && echo && echo stored\n' >cgi-bin/append
-        chmod +x cgi-bin/append
+        mkdir -p /data/cgi-bin; cd /data; touch ready; cp /append cgi-bin; chmod 755 cgi-bin/append
         trap exit TERM; httpd -f -p 8080 -h /data & wait
+    files:
+      - path: /append
+        content: |
+          #!/bin/sh
+          echo "$QUERY_STRING" | dd of=/data/lines oflag=append conv=notrunc,fsync 2>/dev/null && printf '\r\nstored'
     volumes: ["data:/data"]
     standby: { failover: automatic }
     probe: { http: { port: 8080, path: /ready } }
