@@ -6,6 +6,8 @@ data=/data/pgdata lease=/data/spool/tail-lease lease_seconds=75
 # In memory, so that neither a restart nor a copy of the data directory keeps the value.
 setting=/run/postgresql/archive-timeout.conf
 include="include_if_exists = '$setting'"
+# Each server process would log a missing file.
+[ -e "$setting" ] || : >"$setting"
 
 # Before the server accepts connections, Patroni may still be writing the data directory.
 case $(sed -n 8p "$data/postmaster.pid" 2>/dev/null) in ready* | standby*) ;; *) exit 0 ;; esac
@@ -22,7 +24,7 @@ if ! grep -qsxF "$include" "$auto"; then
     { [ ! -e "$auto" ] || sed '/^archive_timeout = /d' "$auto"; echo "$include"; } >"$auto.muster"
     sync "$auto.muster"
     mv "$auto.muster" "$auto"
-elif [ -e "$setting" ] && [ "$(cat "$setting")" = "$wanted" ]; then
+elif [ "$(cat "$setting")" = "$wanted" ]; then
     exit 0
 fi
 echo "$wanted" >"$setting.new"
