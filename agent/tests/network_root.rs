@@ -72,11 +72,7 @@ async fn scenario() {
     let engine = Bridges::default();
     let mut network = Network::new(engine.clone(), "p1".to_owned(), "/dev/null".into());
     let mut plan = plan();
-    assert_eq!(
-        codes(&network.ensure(&plan, &[]).await),
-        ["net-docker-rules-lost"],
-        "there is no Docker here"
-    );
+    assert_eq!(codes(&network.ensure(&plan, &[]).await), [""; 0]);
     // As Docker does on each host; without it nobody would reach anybody in another network anyway.
     sh("echo 1 >/proc/sys/net/ipv4/ip_forward");
     let server = Member::new("mu-dbnet", SERVER, Ipv4Addr::new(172, 31, 10, 17));
@@ -106,7 +102,7 @@ async fn scenario() {
 
     sh("touch \"$NFT_FAILS_ONCE\"");
     let problems = network.ensure(&plan, &[]).await;
-    assert_eq!(codes(&problems), ["net-docker-rules-lost"], "a failed listing is not an edit");
+    assert_eq!(codes(&problems), [""; 0], "a failed listing is not an edit");
 
     // What Docker 28 adds for each container in a network that an older version created.
     sh(&format!("iptables -t raw -I PREROUTING -d {SERVER} ! -i mu-dbnet -j DROP"));
