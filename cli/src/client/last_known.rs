@@ -25,6 +25,9 @@ const GATHER: Duration = Duration::from_millis(1_500);
 const ELECTION: Millis = Millis(1_700);
 /// The same while a majority responds, and so can be expected to elect a leader.
 const SLOW_ELECTION: Millis = Millis::seconds(10);
+/// Only the leader knows the latest passes of a standby. It is queried if a copy seems older than this, and has this long.
+const STANDBY_AGE: Millis = Millis::seconds(2);
+const LEADER_WAIT: Duration = Duration::from_secs(1);
 
 impl Client {
     /// The status, or without a quorum the newest one that a coordinator has, with `stale` set.
@@ -32,6 +35,26 @@ impl Client {
     /// # Errors
     /// No coordinator responded.
     pub async fn status_or_last_known(&self, patience: Duration) -> Result<PlatformView> {
+        let view = Box::pin(self.first_status(patience)).await?;
+        let latest = Box::pin(self.leaders_status(&view)).await;
+        Ok(latest.unwrap_or(view))
+    }
+
+    /// The status with the true age of the standby copies, if `view` may lack that. Later calls go to the leader too.
+    async fn leaders_status(&self, view: &PlatformView) -> Option<PlatformView> {
+        let endpoint = self.tunnels.route(leader_for_standbys(view)?);
+        if self.endpoints.list().first().map(String::as_str) == Some(endpoint) {
+            return None;
+        }
+        let tls = self.tls.client_config().ok()?;
+        let mut client = control(dial::channel(Endpoints::new([endpoint]), tls));
+        let response = rpc::within(LEADER_WAIT, client.status(StatusRequest::default())).await.ok()?;
+        self.endpoints.try_first(endpoint);
+        self.hang_up();
+        decode::<PlatformView>(response.get_ref()).ok()
+    }
+
+    async fn first_status(&self, patience: Duration) -> Result<PlatformView> {
         let mut stale = BTreeMap::new();
         let (endpoint, view) = tokio::select! {
             biased;
@@ -73,6 +96,14 @@ impl Client {
         }
         newest(stale)
     }
+}
+
+/// The leader's endpoint, if it may know of a newer standby copy.
+fn leader_for_standbys(view: &PlatformView) -> Option<&str> {
+    let mut standbys = view.services.iter().flat_map(|service| &service.standby);
+    let may_lag = standbys.any(|standby| standby.as_of.is_some_and(|at| view.at.since(at) > STANDBY_AGE));
+    let leader = view.coordinators.iter().find(|one| one.leader)?;
+    (may_lag && view.stale.is_none()).then_some(leader.endpoint.as_str())
 }
 
 fn is_quorum_lost(stale: &BTreeMap<String, PlatformView>, queried: usize) -> bool {

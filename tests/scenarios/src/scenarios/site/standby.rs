@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
@@ -88,7 +89,8 @@ fn sparse_move(platform: &Platform) -> Result<u64> {
     };
     let before = sent()?;
     platform.testbed.filter(THROTTLE)?;
-    let mut replace = platform.cli.command(&["--yes", "service", "replace", "notes/1"]).spawn()?;
+    let mut command = platform.cli.command(&["--yes", "service", "replace", "notes/1"]);
+    let mut replace = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
     let shown = wait("the move's progress", Duration::from_secs(60), || {
         let operations: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
         let has_progress =
