@@ -22,7 +22,7 @@ pub struct Leftover {
     pub shown_by: String,
 }
 
-/// Everything of this testbed: processes, namespaces, mounts, cgroups, nft tables, links, routes. Disks do not count.
+/// Everything of this testbed: processes, namespaces, mounts, cgroups, nft tables, links, routes. Disks and the `unreachable` route do not count.
 pub fn leftovers(config: &Config) -> Result<Vec<Leftover>> {
     let cgroups = Cgroups::detect()?;
     let mut found = Vec::new();
@@ -48,7 +48,8 @@ pub fn leftovers(config: &Config) -> Result<Vec<Leftover>> {
     for (kind, command, mark) in by_command(config) {
         let words: Vec<&str> = command.split(' ').collect();
         let listed = run(Command::new(words[0]).args(&words[1..]), "", LIST)?.stdout;
-        for line in listed.lines().filter(|line| line.split([' ', ':', '@']).any(|word| word == mark)) {
+        let lines = listed.lines().filter(|line| !line.starts_with("unreachable "));
+        for line in lines.filter(|line| line.split([' ', ':', '@']).any(|word| word == mark)) {
             add(kind, line.trim().to_owned(), command.to_owned());
         }
     }

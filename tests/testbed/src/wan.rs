@@ -50,13 +50,14 @@ impl<'a> Wan<'a> {
         batch(
             None,
             &format!(
-                "addr replace {}/24 dev {root}\nlink set {root} up\nroute replace {a}.{b}.0.0/16 via {a}.{b}.0.1 dev {root}\n",
+                "addr replace {}/24 dev {root}\nlink set {root} up\nroute replace {a}.{b}.0.0/16 via {a}.{b}.0.1 dev {root}\n\
+                 route replace unreachable {a}.{b}.0.0/16 metric 4096\n",
                 self.machine_address()
             ),
         )
     }
 
-    /// Removes router and machine's link.
+    /// Removes router and machine's link. The `unreachable` route stays, so that no late client reaches the default gateway.
     pub fn down(&self) -> Result<()> {
         let root = self.root_link();
         delete(&["link", "del", &root], || has_link(None, &root))?;

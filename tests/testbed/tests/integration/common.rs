@@ -47,6 +47,9 @@ impl Fixture {
         let left = muster_testbed::leftovers(self.testbed.config()).unwrap();
         assert!(left.is_empty(), "{left:#?}");
         assert!(!self.testbed.config().dir.exists());
+        let address = self.testbed.config().address_of(1).to_string();
+        let route = std::process::Command::new("ip").args(["route", "get", &address]).output().unwrap();
+        assert!(!route.status.success(), "{address} is reachable: {route:?}");
     }
 }
 
