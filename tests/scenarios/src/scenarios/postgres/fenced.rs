@@ -137,12 +137,13 @@ pub fn power_loss(platform: &Platform) -> Result<Value> {
         );
         Ok(())
     })?;
-    let gap = longest_pause(&witnesses.judge_lossless(100)?);
     let events = fence_events(platform, begin)?;
     victim.start()?;
+    wait_whole(platform)?;
+    let gap = longest_pause(&witnesses.judge_lossless(100)?);
     ensure!(events.iter().any(|event| event.code == "fence-confirmed"), "no fenced failover: {events:?}");
     ensure!(gap < LEADER_TTL_MS, "writes paused for {gap} ms");
-    wait_whole(platform).map(|_| json!({ "gap_ms": gap }))
+    Ok(json!({ "gap_ms": gap }))
 }
 
 fn survive(platform: &Platform, fault: (Fault, u64)) -> Result<Value> {
