@@ -84,7 +84,7 @@ fn sparse_move(platform: &Platform) -> Result<u64> {
     shell(platform, "notes", &format!("dd if=/dev/urandom of=/data/large bs=1M count={LARGE_MIB} 2>&1"))?;
     let source = place_of(platform, "notes")?.0;
     let sent = || -> Result<u64> {
-        let counters = exec(&source, &["awk", "$1 == \"muster0:\" { print $11 }", "/proc/net/dev"])?;
+        let counters = exec(&source, &["awk", "$1 == \"muster0:\" { print $10 }", "/proc/net/dev"])?;
         Ok(counters.trim().parse::<u64>()? >> 20)
     };
     let before = sent()?;
@@ -106,7 +106,7 @@ fn sparse_move(platform: &Platform) -> Result<u64> {
     let (sent, copy) =
         (sent()? - before, shell(platform, "notes", "cd /data; du -k sparse; tail -c 4 sparse; rm large")?);
     ensure!(
-        sent < 2 * LARGE_MIB && copy == "4\tsparse\nend\n",
+        (LARGE_MIB..3 * LARGE_MIB).contains(&sent) && copy == "4\tsparse\nend\n",
         "{sent} MiB were sent, and the copy is {copy}"
     );
     Ok(sent)
