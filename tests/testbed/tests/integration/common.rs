@@ -47,7 +47,8 @@ impl Fixture {
         let left = muster_testbed::leftovers(self.testbed.config()).unwrap();
         assert!(left.is_empty(), "{left:#?}");
         assert!(!self.testbed.config().dir.exists());
-        let address = self.testbed.config().address_of(1).to_string();
+        let [a, b] = self.testbed.config().net;
+        let address = format!("{a}.{b}.1.2");
         let route = std::process::Command::new("ip").args(["route", "get", &address]).output().unwrap();
         assert!(!route.status.success(), "{address} is reachable: {route:?}");
     }
