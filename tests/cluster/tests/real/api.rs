@@ -150,8 +150,11 @@ async fn responses_and_json_output_match_the_schema() {
             .unwrap()
             .keys()
             .filter(|name| name.contains('.') && !checked.contains(name));
-        // These need a running database.
-        assert_eq!(Vec::from_iter(unchecked), ["rpc.PlanUpgrade", "rpc.Tunnel.opened"]);
+        // These need a running database, or an agent with kept data.
+        assert_eq!(
+            Vec::from_iter(unchecked),
+            ["cli.data-files", "rpc.PlanUpgrade", "rpc.ReadData.list", "rpc.Tunnel.opened"]
+        );
     }))
     .await;
 }
