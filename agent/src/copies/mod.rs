@@ -131,7 +131,7 @@ async fn receive(shared: Arc<Shared>, member: MemberId, calls: mpsc::Receiver<Ca
     };
     let report = |stamp| {
         shared.report_copies(|reports| {
-            _ = reports.received.insert(member, Received { stamp, has_images: false })
+            _ = reports.received.insert(member, Received { stamp, has_images: false });
         });
     };
     let receiver = Receiver::new(shared.state_dir(), Store::path(shared.volumes.copies(), member));

@@ -175,7 +175,7 @@ impl Known {
         let (root, open) = (File::open(root)?, open()?);
         let due = self.rescan_due.take();
         let events = self.events(due.is_some())?;
-        let has_events = events.as_ref().map_or(self.watch.is_some(), |events| !events.is_empty());
+        let has_events = events.as_ref().map_or_else(|| self.watch.is_some(), |events| !events.is_empty());
         self.has_changed |= has_events;
         if self.watch.is_none() && self.watch_failed.is_none_or(|at| at.elapsed() >= WATCH_RETRY) {
             match Watch::new(self.watch_limit.unwrap_or_else(Watch::default_limit)) {

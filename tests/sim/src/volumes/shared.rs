@@ -118,7 +118,7 @@ impl Run {
     fn shared_stall(&mut self) -> Result<(), String> {
         let (span, before) = (self.world.rng.between(9_000, 14_000), self.failovers(POSTGRES));
         self.share("a shared disk stall", span, (3_000, 4_000), |host, now, until| {
-            host.disk_stall = now..until
+            host.disk_stall = now..until;
         })?;
         if self.failovers(POSTGRES) == before {
             Ok(())
@@ -130,7 +130,7 @@ impl Run {
     fn shared_loss(&mut self) -> Result<(), String> {
         let (span, permille) = (self.world.rng.between(30_000, 100_000), self.world.rng.between(150, 500));
         self.share("shared packet loss", span, (8_000, 10_000), |host, _, until| {
-            host.lossy = (until, permille)
+            host.lossy = (until, permille);
         })
     }
 
@@ -189,9 +189,9 @@ impl Run {
     fn early_return(&mut self, at: usize) -> Result<(), String> {
         let (original, cuts_power) = (self.world.places(APP), self.world.rng.chance(500));
         if cuts_power {
-            self.world.hosts[at].power_cut(NEVER)
+            self.world.hosts[at].power_cut(NEVER);
         } else {
-            self.world.hosts[at].isolate(NEVER)
+            self.world.hosts[at].isolate(NEVER);
         }
         let end = self.world.now + super::OUTAGE;
         let standby = loop {

@@ -69,7 +69,7 @@ fn others(platform: &Platform, host: &Host) -> Result<Vec<Host>> {
 /// The codes of the events since then.
 pub fn events(platform: &Platform, since: u64) -> Result<Vec<String>> {
     let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "1000"])?;
-    Ok(events.into_iter().filter(|event| event.at.0 >= since).map(|event| event.code.to_string()).collect())
+    Ok(events.into_iter().filter(|event| event.at.0 >= since).map(|event| event.code).collect())
 }
 
 fn shared_stall(site: &Site<'_>, host: &Host) -> Result<()> {
