@@ -37,7 +37,7 @@ impl World {
         let mut world = Self::for_apps(3);
         for number in 1..=3 {
             world.report(number, |facts| {
-                facts.features = [QUARANTINE_FEATURE, KEPT_FILES_FEATURE].map(str::to_owned).into()
+                facts.features = [QUARANTINE_FEATURE, KEPT_FILES_FEATURE].map(str::to_owned).into();
             });
         }
         world.settle_on(services);

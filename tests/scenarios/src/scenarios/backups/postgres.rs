@@ -98,7 +98,6 @@ fn run(platform: &Platform) -> Result<Value> {
         wait("a raised archive_timeout", SOON, || expect(platform, SERVICE, "SHOW archive_timeout", "1h"))
     })?;
     writer.end()?;
-    let write_log = sql(platform, SERVICE, WRITE_LOG)?;
     sql(platform, SERVICE, "CREATE TABLE marks AS SELECT 'first' AS mark")?;
     let between = commands::instant(now_ms());
     sleep(Duration::from_millis(10));
@@ -111,6 +110,8 @@ fn run(platform: &Platform) -> Result<Value> {
         judge_losses(&summary, 100).map(|()| summary)
     })?;
     step("a restore in place undoes DROP TABLE", || {
+        // Not read when the writer ends, because a write that it abandons can still commit.
+        let write_log = sql(platform, SERVICE, WRITE_LOG)?;
         let before = commands::instant(now_ms());
         sleep(Duration::from_millis(10));
         sql(platform, SERVICE, "DROP TABLE muster_drill; INSERT INTO marks VALUES ('third')")?;
