@@ -347,7 +347,7 @@ impl Tracker {
         *self.awaited.entry(id.clone()).or_insert(host.awaited_since) == host.awaited_since
     }
 
-    /// The present time by the log's clock, which stands still between entries.
+    /// The present time by the log's clock, which does not advance between entries.
     fn log_time(&mut self, state: &State, now: Timestamp) -> Timestamp {
         if self.entry.0 != state.index {
             self.entry = (state.index, now);
