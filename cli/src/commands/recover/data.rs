@@ -19,7 +19,13 @@ use crate::wait;
 pub type Results = BTreeMap<Name, Result<()>>;
 
 /// Continues running restores, and starts one for each service that is still held. A failure does not stop the others.
-pub async fn restore(client: &Client, console: &Console, recovery: &Recovery) -> Result<Results> {
+/// A restore ends when its service is healthy, so the `undeployed` apps stay held.
+pub async fn restore(
+    client: &Client,
+    console: &Console,
+    recovery: &Recovery,
+    undeployed: &BTreeMap<Name, String>,
+) -> Result<Results> {
     let mut results = Results::new();
     for volumes in [false, true] {
         // In this order: a restore that ends between the two calls must not be started again.
@@ -31,8 +37,11 @@ pub async fn restore(client: &Client, console: &Console, recovery: &Recovery) ->
         for (name, data) in recovery.data.iter().filter(|(name, _)| is_now(name)) {
             match running.get(name) {
                 Some(id) => started.push((name, Ok(*id))),
-                None if held.contains(name) => started.push((name, start(client, name, data).await)),
-                None => {}
+                None if !held.contains(name) => {}
+                None if undeployed.contains_key(name) => {
+                    started.push((name, Err(import::deploy_first(undeployed).into())))
+                }
+                None => started.push((name, start(client, name, data).await)),
             }
         }
         for (name, id) in started {

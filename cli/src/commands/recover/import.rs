@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use muster_model::backup::{ImportStep, ImportView};
+use muster_model::ids::Name;
 use muster_model::image::IMAGE_NAMES_MAX;
 use muster_model::image::pin::{Content, ImageProblem, ProblemCode};
 use muster_model::image::release::Release;
+use muster_model::spec::deployed_app;
 use muster_proto::control::ImportPlatformRequest;
 use serde::Serialize;
 
@@ -19,6 +21,7 @@ use crate::output::clean;
 
 /// Bytes of JSON in one call. A coordinator accepts messages of 1 MiB.
 const BATCH_BYTES: usize = 400 * 1024;
+const NOT_PUSHED: &str = "images-not-pushed";
 pub const CONTINUE: &str = "then run the same command again to continue";
 
 pub async fn call(client: &Client, step: &ImportStep) -> Result<ImportView> {
@@ -39,7 +42,9 @@ pub async fn run(client: &Client, console: &Console, recovery: &Recovery) -> Res
     }
 
     let spec = Box::new(export.spec.clone());
-    let check = ImportStep::Check { spec: spec.clone(), pushed: recovery.pushed_images() };
+    // No host looks for a deployed image in a registry, so the other services need not wait for it.
+    let pushed = recovery.pushed_images().into_iter().filter(|image| deployed_app(image).is_none()).collect();
+    let check = ImportStep::Check { spec: spec.clone(), pushed };
     let checked = call(client, &check).await?;
     checked.warnings.iter().for_each(|warning| console.note(format!("warning: {}", clean(warning))));
     require_applicable(&checked)?;
@@ -89,9 +94,24 @@ fn require_applicable(checked: &ImportView) -> Result<()> {
         let hint = format!(
             "run `docker build --tag IMAGE DIRECTORY` and `muster image push IMAGE` for each, {CONTINUE}"
         );
-        return Err(Failure::new(Exit::Paused, message).code("images-not-pushed").hint(hint).into());
+        return Err(Failure::new(Exit::Paused, message).code(NOT_PUSHED).hint(hint).into());
     }
     Ok(())
+}
+
+/// The apps whose deployed image no host has, each with that image.
+pub async fn undeployed(client: &Client) -> Result<BTreeMap<Name, String>> {
+    let absent = call(client, &ImportStep::Status).await?.absent;
+    Ok(absent.into_iter().filter_map(|image| Some((deployed_app(&image)?, image))).collect())
+}
+
+/// With `--detach`, because an app with volumes starts only after their restore.
+pub fn deploy_first(apps: &BTreeMap<Name, String>) -> Failure {
+    let (names, images): (Vec<_>, Vec<_>) =
+        apps.iter().map(|(app, image)| (app.as_str(), image.as_str())).unzip();
+    let message = format!("these deployed images were only on the lost hosts: {}", images.join(" "));
+    let hint = format!("run `muster deploy --detach {}`, {CONTINUE}", names.join(" "));
+    Failure::new(Exit::Paused, message).code(NOT_PUSHED).hint(hint)
 }
 
 fn batches<K: Ord + Clone, V: Serialize + Clone>(all: &BTreeMap<K, V>) -> Vec<BTreeMap<K, V>> {

@@ -138,9 +138,11 @@ async fn is_imported(client: &Client, recovery: &Recovery) -> Result<bool> {
 /// Restores the data, waits for the services, and reports.
 async fn finish(app: &App, client: &Client, recovery: &Recovery) -> Result<Exit> {
     let console = &app.console;
-    let results = data::restore(client, console, recovery).await?;
+    let undeployed = import::undeployed(client).await?;
+    let results = data::restore(client, console, recovery, &undeployed).await?;
     let view = client.status(PATIENCE).await?;
-    let failed = results.iter().find_map(|(name, result)| Some((name, result.as_ref().err()?)));
+    let mut attempted = results.iter().filter(|(name, _)| !undeployed.contains_key(*name));
+    let failed = attempted.find_map(|(name, result)| Some((name, result.as_ref().err()?)));
     let settled = match failed {
         Some((name, error)) => {
             let hint = format!(
@@ -151,6 +153,7 @@ async fn finish(app: &App, client: &Client, recovery: &Recovery) -> Result<Exit>
             let own = exit::hint(error).map(|own| format!("{own}\n      ")).unwrap_or_default();
             Err(failure.code(exit::code(error)).hint(own + &hint).into())
         }
+        None if !undeployed.is_empty() => Err(import::deploy_first(&undeployed).into()),
         None => {
             let (services, before) =
                 (recovery.export.spec.services.keys().cloned().collect(), Before::read(client).await?);

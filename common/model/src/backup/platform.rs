@@ -202,6 +202,6 @@ pub struct ImportView {
     pub warnings: Vec<String>,
     /// After a check: the images that the spec needs.
     pub images: BTreeSet<String>,
-    /// After a check: the pushed images that no host has.
+    /// The images that no host has: the pushed ones after a check, and the deployed ones of the apps in a status.
     pub absent: BTreeSet<String>,
 }

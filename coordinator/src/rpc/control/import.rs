@@ -11,7 +11,7 @@ use muster_core::state::command::CommandKind;
 use muster_core::state::platform_backup::{Import, PlatformBackupChange, SecretDetails};
 use muster_model::backup::{ExportedSecret, ImportStep, ImportView, RecoveryOrigin};
 use muster_model::ids::Name;
-use muster_model::spec::PlatformSpec;
+use muster_model::spec::{PlatformSpec, deployed_app};
 use muster_proto::control as pb;
 use muster_runtime::secret::Secret;
 use muster_runtime::simulated;
@@ -40,7 +40,10 @@ impl Controls {
             serde_json::from_slice(&request.step).map_err(|error| malformed("step", &error))?;
         let state = self.read().await?;
         if step == ImportStep::Status || Self::answered(&state, request.caller.as_ref()).is_some() {
-            return Ok(view(&progress(&state)));
+            self.must_lead()?;
+            let images = state.services.values().filter_map(|service| service.spec.image());
+            let deployed = images.filter(|image| deployed_app(image).is_some()).map(str::to_owned).collect();
+            return Ok(view(&ImportView { absent: self.absent(&state, deployed).await, ..progress(&state) }));
         }
         if !state.services.is_empty() {
             let text = "the platform has services; a snapshot can be imported only into an empty platform";
@@ -83,9 +86,17 @@ impl Controls {
         let state = self.parts.replica.state();
         let needs = simulated::in_place(|| image_review::needs_after(&state, &spec, self.now(&state)));
         checked.images = needs.into_iter().map(|need| need.image).collect();
-        let found = survey(&self.parts, &state, pushed.clone(), SURVEY).await;
-        checked.absent = pushed.into_iter().filter(|image| found.named(image).is_none()).collect();
+        checked.absent = self.absent(&state, pushed).await;
         Ok(checked)
+    }
+
+    /// Those of the images that no host has.
+    async fn absent(&self, state: &State, mut images: BTreeSet<String>) -> BTreeSet<String> {
+        if !images.is_empty() {
+            let found = survey(&self.parts, state, images.clone(), SURVEY).await;
+            images.retain(|image| found.named(image).is_none());
+        }
+        images
     }
 
     /// The spec as it would be applied, with the refusals and warnings of its plan.

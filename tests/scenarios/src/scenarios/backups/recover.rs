@@ -50,6 +50,13 @@ const SERVICES: &str = r#"  db:
     probe: { http: { port: 8080, path: /alive }, every: 1s, timeout: 1s }
     stop: { timeout: 1s }
     routes: [{ host: shop.example.test, certificate: { secret: own } }]
+  worker:
+    kind: app
+    image: muster/busybox:1.35
+    build: .
+    command: [sleep, inf]
+    stop: { timeout: 1s }
+    jobs: { migrate: { command: "true", run: before-rollout } }
 "#;
 const ROWS: &str = "select count(*), md5(string_agg(note, ',' order by id)) from orders";
 
@@ -111,7 +118,7 @@ fn set_up(platform: &Platform, repository: &Repository, gateway: &Host) -> Resul
     );
     platform
         .apply(&(repository.spec(platform, &["verify: never"], &[SERVICES.to_owned(), edge])? + SECRETS))?;
-    with_image(platform, "shop:lost", &["deploy", "shop", "--image", "shop:lost"])?;
+    with_image(platform, "shop:lost", &["deploy", "shop", "worker", "--image", "shop:lost"])?;
     for service in ["db", "shop"] {
         commands::wait_for(platform, service, "last")?;
         platform.wait_healthy(service, SOON)?;
@@ -209,15 +216,18 @@ fn run(lost: &Platform) -> Result<Value> {
 
     let recover = command(platform, &repository, host, &repository.file("passphrase"));
     let (recover, start) = (words(&recover), Instant::now());
-    step("it stops for the deployed image, which is built again", || {
-        let output = platform.cli.output(&recover)?;
-        let text = String::from_utf8_lossy(&output.stderr);
-        let image = text.split_whitespace().rfind(|word| word.starts_with("deploy.invalid/shop:"));
-        let image = image.filter(|_| output.status.code() == Some(4)).with_context(|| text.to_string())?;
-        with_image(platform, image, &["image", "push", image])
-    })?;
     step("the recovery is killed twice", || {
         ["Applying the spec", "Restoring db"].iter().try_for_each(|text| interrupt(platform, &recover, text))
+    })?;
+    step("it restores the database, and names the apps to deploy", || {
+        let output = platform.cli.output(&recover)?;
+        let text = String::from_utf8_lossy(&output.stderr);
+        ensure!(
+            output.status.code() == Some(4) && text.contains("`muster deploy --detach shop worker`"),
+            "{text}"
+        );
+        ensure!(sql(platform, ROWS)? == before[3], "the database has other rows");
+        with_image(platform, "shop:new", &["deploy", "--detach", "shop", "worker", "--image", "shop:new"])
     })?;
     let report: Value = step("the same command completes it", || platform.cli.json(&recover))?;
     let recover_s = start.elapsed().as_secs_f64();
