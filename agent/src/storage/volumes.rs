@@ -26,7 +26,9 @@ use crate::storage::copy::store::COPIES;
 use crate::storage::known_volumes::KnownVolumes;
 use crate::storage::volume_check::{Expected, Found, Marker, Verdict, judge};
 
-const MARKER: &str = "marker.json";
+pub(super) const MARKER: &str = "marker.json";
+/// Below the agent's state directory.
+pub(super) const QUARANTINE: &str = "quarantine";
 const MARKER_MAX: u64 = 64 * 1024;
 /// Ends the name of what is being deleted: whoever finds it knows what was meant.
 const DELETED: &str = ".deleted";
@@ -61,7 +63,7 @@ impl Volumes {
     pub fn open(state: &Path) -> Result<Self, state_dir::StateError> {
         let volumes = Self {
             members: state.join("members"),
-            quarantine: state.join("quarantine"),
+            quarantine: state.join(QUARANTINE),
             copies: state.join(COPIES),
         };
         state_dir::create_private_dir(&volumes.members)?;

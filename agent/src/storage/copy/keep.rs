@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::store::Store;
 use crate::container::profile::data_dir;
 use crate::storage::volume_check::Marker;
+use crate::storage::volumes::{MARKER, QUARANTINE};
 
 const OWNER: &str = "owner.json";
 /// Where the volumes are put together in the layout of a member's directory. A takeover uses the same one.
@@ -50,14 +51,14 @@ impl Store {
             fs::create_dir_all(&directory)?;
             if let Some(Owner { platform, slot }) = owner.clone() {
                 let marker = serde_json::to_vec(&Marker { platform, slot, member, volume, system_id: None })?;
-                write_atomic(&directory.join("marker.json"), &marker, PRIVATE).map_err(io::Error::other)?;
+                write_atomic(&directory.join(MARKER), &marker, PRIVATE).map_err(io::Error::other)?;
             }
             fs::rename(data, target)?;
         }
         if !assembled.exists() {
             return Ok(false);
         }
-        let quarantine = state.join("quarantine");
+        let quarantine = state.join(QUARANTINE);
         fs::rename(assembled, quarantine.join(format!("{member}-{}", now.0)))?;
         File::open(quarantine)?.sync_all().map(|()| true)
     }
