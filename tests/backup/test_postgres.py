@@ -39,7 +39,8 @@ class MainPath(PostgresLab):
             new.sql("SELECT pg_promote()")
             third.follow(second)
             after_last = new.write(entry)
-            new.archive("a request for a backup", lambda archive: archive["needs_backup"] and not archive["gap_since"])
+            archive = new.archive("the new timeline", lambda archive: archive["archived_to"])
+            self.assertEqual((archive["needs_backup"], archive["gap_since"]), (False, None))
         third.write("f")
         worker = self.worker()
         # No tail has these writes yet, so the restore depends on the flush.

@@ -218,7 +218,8 @@ class Archiver:
             NEEDED_FILE.unlink(missing_ok=True)
         has_gap = bool(lost and backups) and lost[-1].number >= backups[-1].first.number
         self.gap_since = (self.gap_since or now_ms()) if has_gap else None
-        self.needs_backup = has_gap or not backups or backups[-1].last.timeline != current.timeline
+        # A new timeline alone needs none: recovery follows it, and a backup would pause commits while the old primary rejoins.
+        self.needs_backup = has_gap or not backups
         self.audit_at = time.monotonic() + (AUDIT_GAP_SECONDS if has_gap else AUDIT_SECONDS)
 
     def _resume_tails(self, catalog: Catalog, current: Segment) -> TailArchiver:

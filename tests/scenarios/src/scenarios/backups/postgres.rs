@@ -97,6 +97,9 @@ fn run(platform: &Platform) -> Result<Value> {
     step("the new primary archives tails instead of forcing segment switches", || {
         wait("a raised archive_timeout", SOON, || expect(platform, SERVICE, "SHOW archive_timeout", "1h"))
     })?;
+    let status = backups(platform)?;
+    let is_same = status.running.is_none() && status.last.as_ref().is_some_and(|last| last.id == id);
+    ensure!(is_same, "a failover started a backup, which pauses commits: {status:?}");
     writer.end()?;
     sql(platform, SERVICE, "CREATE TABLE marks AS SELECT 'first' AS mark")?;
     let between = commands::instant(now_ms());
