@@ -13,6 +13,8 @@ use super::databases::Database;
 use super::patroni::Patroni;
 use crate::clock::{now_ms, wait};
 use crate::platform::Platform;
+use crate::scenarios::backups::commands;
+use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::partial_failures::client::longest_gap;
 use crate::scenarios::partial_failures::fault::{self, Fault};
 use crate::scenarios::partial_failures::round::{self, PATIENCE};
@@ -54,7 +56,7 @@ pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
     let mut gaps = Gaps::new();
     for engines in GROUPS.map(wanted).into_iter().filter(|engines| !engines.is_empty()) {
         site::prepare(platform)?;
-        site::create(platform, &engines, "")?;
+        let _repository = create(platform, &engines)?;
         for fault in &runs.faults {
             while next_round(platform, &engines, *fault, runs.rounds, &mut gaps)? {}
         }
@@ -74,6 +76,18 @@ pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
     let columns: Vec<&str> =
         wanted(&ENGINES).iter().map(|engine| engine.name).chain(is_wanted(PLAIN).then_some(PLAIN)).collect();
     Ok(print(&gaps, &runs.faults, &columns))
+}
+
+/// Creates the services. PostgreSQL's platform has backups, in the repository that is returned.
+fn create(platform: &Platform, engines: &[Engine]) -> Result<Option<Repository>> {
+    if engines.iter().all(|engine| engine.name != POSTGRES.name) {
+        return site::create(platform, engines, "").map(|()| None);
+    }
+    let repository = Repository::start(platform)?;
+    repository.set_secrets(platform)?;
+    site::create(platform, engines, &repository.section(&[])?)?;
+    commands::wait_for(platform, POSTGRES.name, "last")?;
+    Ok(Some(repository))
 }
 
 /// Hits the host that adds to the most incomplete cells. Returns false if there is none.

@@ -59,7 +59,7 @@ pub fn app(host: &Host) -> String {
     format!("client-{}", host.name())
 }
 
-/// Creates the services and their apps. `others` are further lines of `services`.
+/// Creates the services and their apps. `others` is appended to the spec, which ends with `services`.
 pub fn create(platform: &Platform, engines: &[Engine], others: &str) -> Result<()> {
     let service = |it: &Engine| format!("  {}: {{ kind: {}{} }}\n", it.name, it.kind, it.settings);
     let mut services: Vec<String> = engines.iter().map(service).collect();
