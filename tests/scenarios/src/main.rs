@@ -1,5 +1,6 @@
 //! Runs scenarios on emulated hosts and shows what a client saw.
 
+mod cases;
 mod cli;
 mod clock;
 mod connects;

@@ -33,7 +33,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("console", "its services stay, and their repository is gone"),
     ("backup-postgres", "its services stay, and their repository is gone"),
     ("backup-interrupted", "its services stay, and their repository is gone"),
-    ("repair-or-wait", "its repository is gone"),
+    ("repair-or-wait", "its ACME server and its repository are gone"),
     ("backup-redis", "its services stay, and their repository is gone"),
     ("backup-s3", "its services stay, and their repository is gone"),
     ("backup-lineages", "its services stay, and their repository is gone"),

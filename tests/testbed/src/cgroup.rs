@@ -122,6 +122,20 @@ impl Cgroups {
         self.joined.iter().map(|tree| tree.path.join(&below)).collect()
     }
 
+    /// Limits the reads and the writes per second of a host's daemons and commands on the device `MAJOR:MINOR`.
+    pub fn limit_io(&self, top: &str, host: &str, device: &str, limit: Option<u32>) -> Result<()> {
+        let tree = self.joined.iter().find(|tree| self.unified || tree.controls("blkio"));
+        let dir = tree.context("no I/O controller on this machine")?.path.join(top).join(host).join(SYSTEM);
+        if self.unified {
+            let limit = limit.map_or_else(|| "max".to_owned(), |it| it.to_string());
+            return write(&dir.join("io.max"), &format!("{device} riops={limit} wiops={limit}"));
+        }
+        let rule = format!("{device} {}", limit.unwrap_or(0));
+        ["read", "write"]
+            .iter()
+            .try_for_each(|it| write(&dir.join(format!("blkio.throttle.{it}_iops_device")), &rule))
+    }
+
     /// Freezes or thaws all processes below `top/host`, and waits until it is so.
     pub fn freeze(&self, top: &str, host: &str, frozen: bool) -> Result<()> {
         let (file, word) = match (self.unified, frozen) {

@@ -48,9 +48,8 @@ impl Host {
         self.start()
     }
 
-    /// Suspends or resumes all writes to the data disk.
-    pub fn stall_disk(&self, stalled: bool) -> Result<()> {
-        // Safety: without a data disk, the directory belongs to the machine's own file system.
+    /// The data disk's `MAJOR:MINOR`. Fails without one, because the directory then belongs to the machine's own file system.
+    pub(crate) fn data_device(&self) -> Result<String> {
         let source = self.exec(&["findmnt", "--noheadings", "--output", "SOURCE", MOUNT])?.stdout;
         ensure!(
             self.data_disk().exists()
@@ -58,6 +57,12 @@ impl Host {
             "{} has no data disk",
             self.name()
         );
+        Ok(self.exec(&["mountpoint", "--fs-devno", MOUNT])?.stdout.trim().to_owned())
+    }
+
+    /// Suspends or resumes all writes to the data disk.
+    pub fn stall_disk(&self, stalled: bool) -> Result<()> {
+        self.data_device()?;
         checked(
             &mut self.command(&["fsfreeze", if stalled { "--freeze" } else { "--unfreeze" }, MOUNT])?,
             "",

@@ -411,6 +411,11 @@ impl Host {
         self.pid().with_context(|| format!("{} is off", self.name))
     }
 
+    /// Sets or removes a quota of requests per second on the data disk. It does not apply to containers.
+    pub fn limit_disk(&self, limit: Option<u32>) -> Result<()> {
+        self.cgroups()?.limit_io(&self.config.cgroup(), &self.name, &self.data_device()?, limit)
+    }
+
     fn cgroups(&self) -> Result<Cgroups> {
         Cgroups::detect()
     }

@@ -24,7 +24,7 @@ pub(super) const TABLES: &[Table] = &[
     Table { scenarios: s::s3::cluster::SCENARIOS, prepare: s::s3::cluster::prepare },
     Table { scenarios: s::all_engines::host_loss::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::partial_failures::SCENARIOS, prepare: s::partial_failures::site::prepare },
-    Table { scenarios: s::waiting::SCENARIOS, prepare: s::partial_failures::site::prepare },
+    Table { scenarios: s::waiting::SCENARIOS, prepare: s::install::provision::prepare },
     Table { scenarios: s::all_engines::singles::SCENARIOS, prepare: s::all_engines::singles::prepare },
     Table { scenarios: s::all_engines::platform::SCENARIOS, prepare: s::all_engines::platform::prepare },
     Table { scenarios: s::install::upgrade::SCENARIOS, prepare: s::install::upgrade::prepare },

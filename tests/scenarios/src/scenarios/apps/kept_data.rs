@@ -7,7 +7,8 @@ use anyhow::{Context, Result, ensure};
 use muster_model::view::{KeptReason, KeptView, ProblemType};
 use serde_json::{Value, json};
 
-use crate::clock::{step, wait};
+use crate::cases::{self, Check};
+use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::site::{SOON, place_of, shell};
 use crate::specs;
@@ -24,13 +25,16 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     act: run,
 }];
 
+const STANDBY: &str = ", standby: { every: 10m }";
 const COORDINATOR: &str = "muster-coordinator";
 
 fn run(platform: &Platform) -> Result<Value> {
-    step("an image's VOLUME", || image_volume(platform))?;
-    step("a renamed volume", || renamed_volume(platform))?;
-    step("a takeover", || takeover(platform))?;
-    step("a restored snapshot", || snapshot(platform))?;
+    let checks: [Check<'_>; 3] = [
+        ("image-volume", &|| image_volume(platform)),
+        ("rename-and-takeover", &|| renamed_volume(platform).and_then(|()| takeover(platform))),
+        ("restored-snapshot", &|| snapshot(platform)),
+    ];
+    cases::run(&checks)?;
     muster(platform, "service remove wiki --destroy-data")?;
     Ok(json!({}))
 }
@@ -118,7 +122,7 @@ fn renamed_volume(platform: &Platform) -> Result<()> {
     let host = place_of(platform, "wiki")?.0;
     let id = kept(platform, |it| it.reason == KeptReason::Unmounted && it.hosts[0].as_str() == host.name())?;
     expect(&muster(platform, &format!("data files {id}"))?, "data/link -> /etc")?;
-    expect(&wiki(platform, "data", ", standby: { every: 10m }")?, "/data will have volume `data`")?;
+    expect(&wiki(platform, "data", STANDBY)?, "/data will have volume `data`")?;
     expect(&shell(platform, "wiki", "cat /data/log")?, "early")
 }
 
@@ -177,6 +181,8 @@ fn takeover(platform: &Platform) -> Result<()> {
 /// The snapshot has the app on a host that it has left.
 fn snapshot(platform: &Platform) -> Result<()> {
     let (hosts, file) = (platform.hosts()?, platform.testbed.config().dir.join("before-move.snapshot"));
+    wiki(platform, "data", STANDBY)?;
+    shell(platform, "wiki", "echo saved >>/data/log")?;
     let old = platform.service("wiki")?.members[0].member;
     platform.cli.run(&["snapshot", "save", &file.to_string_lossy()])?;
     muster(platform, "service replace wiki/1")?;
@@ -196,7 +202,7 @@ fn snapshot(platform: &Platform) -> Result<()> {
     muster(platform, &format!("host retire-orphans {}", real.name()))?;
     let prefix = format!("{}/{}-", real.name(), member.context("no member")?);
     muster(platform, &format!("data restore {}", kept(platform, |it| it.id.starts_with(&prefix))?))?;
-    expect(&shell(platform, "wiki", "cat /data/log")?, "late\nmoved")?;
+    expect(&shell(platform, "wiki", "cat /data/log")?, "saved\nmoved")?;
     for host in &hosts[1..] {
         exec(host, &["rm", "-rf", "/var/lib/muster/coordinator"])?;
         platform.join_coordinator(host)?;

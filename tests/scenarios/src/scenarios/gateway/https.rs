@@ -113,8 +113,18 @@ pub fn connect(
     address: SocketAddr,
     name: &'static str,
 ) -> Result<StreamOwned<ClientConnection, TcpStream>> {
-    let socket = TcpStream::connect_timeout(&address, SOCKET_TIMEOUT)?;
-    socket.set_read_timeout(Some(SOCKET_TIMEOUT))?;
+    connect_within(tls, address, name, SOCKET_TIMEOUT)
+}
+
+/// The same with another timeout for the connection, and for each read.
+pub fn connect_within(
+    tls: &Arc<ClientConfig>,
+    address: SocketAddr,
+    name: &'static str,
+    timeout: Duration,
+) -> Result<StreamOwned<ClientConnection, TcpStream>> {
+    let socket = TcpStream::connect_timeout(&address, timeout)?;
+    socket.set_read_timeout(Some(timeout))?;
     socket.set_nodelay(true)?;
     Ok(StreamOwned::new(ClientConnection::new(Arc::clone(tls), name.try_into()?)?, socket))
 }

@@ -3,7 +3,7 @@
 pub mod bring_up;
 pub mod provision;
 pub mod tour;
-mod tutorial;
+pub mod tutorial;
 pub mod uninstall;
 pub mod upgrade;
 pub mod upgrade_paused;

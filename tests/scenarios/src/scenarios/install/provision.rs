@@ -117,7 +117,7 @@ fn text(output: &Output) -> String {
 
 /// A user with a new home directory, the unpacked Debian package, and no access to the checkout.
 pub(super) struct Operator {
-    muster: PathBuf,
+    pub(super) muster: PathBuf,
     pub(super) home: PathBuf,
     checkout: PathBuf,
     pub(super) environment: Vec<(String, String)>,

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use super::fault::Fault;
@@ -12,8 +12,13 @@ use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::specs;
 
-const APPS: [(&str, &str); 3] =
-    [("hung", ""), ("opted-out", ", auto_repair: false"), ("dependent", ", uses: [store]")];
+const APPS: [(&str, &str); 4] = [
+    ("hung", ""),
+    ("opted-out", ", auto_repair: false"),
+    ("dependent", ", uses: [store]"),
+    ("pair", ", replicas: 2"),
+];
+const MEMBERS: [&str; 5] = ["hung/1", "opted-out/1", "dependent/1", "pair/1", "pair/2"];
 
 pub fn run(platform: &Platform) -> Result<Value> {
     // A restart does not make the probe pass again.
@@ -21,7 +26,7 @@ pub fn run(platform: &Platform) -> Result<Value> {
         format!(
             "  {name}: {{ kind: app, image: 'muster/busybox:1.35', networks: [dbnet], volumes: [{{ name: data, path: /data }}], \
          command: [sh, -c, 'mkdir /data/ran && touch /data/ready; exec httpd -f -p 8080 -h /data'], \
-         probe: {{ http: {{ port: 8080, path: /ready }} }}, place: {{ hosts: [h1] }}{more} }}\n"
+         probe: {{ http: {{ port: 8080, path: /ready }} }}, place: {{ hosts: [h1, h2] }}{more} }}\n"
         )
     };
     let mut services = APPS.map(app).to_vec();
@@ -30,26 +35,26 @@ pub fn run(platform: &Platform) -> Result<Value> {
     site::settle(platform)?;
     let store_host = platform.testbed.host("h3")?;
     Fault::PowerLoss.inject(&platform.testbed, &store_host, &[])?;
-    for (name, _) in APPS {
-        platform.cli.run(&["exec", &format!("{name}/1"), "--", "rm", "/data/ready"])?;
+    for member in MEMBERS {
+        platform.cli.run(&["exec", member, "--", "rm", "/data/ready"])?;
     }
-    let member = |name: &str| platform.service(name)?.members.pop().context("no member");
-    let expect = |expected: [u32; 3]| {
-        let restarts = APPS.iter().map(|(name, _)| Ok(member(name)?.restarts)).collect::<Result<Vec<_>>>()?;
+    let restarts = |name: &str| Ok(platform.service(name)?.members.iter().map(|it| it.restarts).sum::<u32>());
+    let expect = |expected: [u32; 4]| {
+        let restarts = APPS.iter().map(|(name, _)| restarts(name)).collect::<Result<Vec<_>>>()?;
         ensure!(restarts == expected, "restarts: {restarts:?}");
         Ok(())
     };
-    step("only the app without another cause restarts", || {
-        wait("a restart", Duration::from_secs(120), || expect([1, 0, 0]))?;
+    step("one member of each app without another cause restarts", || {
+        wait("a restart", Duration::from_secs(120), || expect([1, 0, 0, 1]))?;
         sleep(Duration::from_secs(10));
-        expect([1, 0, 0])
+        expect([1, 0, 0, 1])
     })?;
     step("the dependent one follows when its database is back", || {
         Fault::PowerLoss.end(&platform.testbed, &store_host)?;
-        wait("a restart", Duration::from_secs(120), || expect([1, 0, 1]))
+        wait("a restart", Duration::from_secs(120), || expect([1, 0, 1, 1]))
     })?;
-    for (name, _) in APPS {
-        platform.cli.run(&["exec", &format!("{name}/1"), "--", "touch", "/data/ready"])?;
+    for member in MEMBERS {
+        platform.cli.run(&["exec", member, "--", "touch", "/data/ready"])?;
     }
     site::settle(platform).map(|_| json!({}))
 }

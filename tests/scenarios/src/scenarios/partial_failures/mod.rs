@@ -44,7 +44,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "hung-app",
-        what: "an app whose probe keeps failing is restarted, unless it opts out or its database is down",
+        what: "an app whose probe keeps failing is restarted, unless it opts out or its database is down; of two such replicas, only one is",
         images: &[],
         act: hung_app::run,
         ..IMPAIRED

@@ -10,8 +10,9 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::{SOON, place_of, remove, shell};
+use crate::cases::{self, Check};
 use crate::cli::{Cli, code_in};
-use crate::clock::{step, wait};
+use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::hosts::faults::starts;
 use crate::scenarios::hosts::partial_faults::condition;
@@ -31,8 +32,8 @@ const WEB: &str = r#"  web:
     update: { soak: 1s }
     routes: [{ host: web.example.test, port: 8080, redirect_https: false }]
 "#;
-const DATABASE: &str =
-    "  db:\n    kind: postgres\n    mode: single\n    parameters: { autovacuum_freeze_max_age: 100000 }\n";
+const DATABASE: &str = "  db:\n    kind: postgres\n    mode: single\n    parameters: { autovacuum_freeze_max_age: 100000 }\n    \
+    tls: required\n    publish: { port: 5432, allow: [192.0.2.1, 192.0.2.2] }\n";
 /// A native table of that name keeps iptables, and so any repair, from working.
 const FOREIGN_NAT: &str = "nft 'flush ruleset; add table ip nat; add chain ip nat PREROUTING { type filter hook input priority 5; }'";
 
@@ -52,17 +53,19 @@ pub fn run(platform: &Platform) -> Result<Value> {
             ),
         )
     };
-    step("an unusable floating address", || {
-        unusable_address(platform, &spec(Ipv4Addr::new(192, 0, 2, 77), ""))
-    })?;
-    step("apply", || platform.apply(&with_cache("256MiB")))?;
-    step("a child process is killed for memory", || killed_child(platform))?;
-    step("an old transaction", || old_transaction(platform))?;
-    step("less memory than Redis holds", || shrunk_cache(platform, &with_cache("96MiB")))?;
-    step("flushed rules are replaced", || flushes(platform, address))?;
-    step("the address leaves a host that cannot be repaired", || beyond_repair(platform, address))?;
-    step("no health before a report", || unreported(platform))?;
-    step("a rollback reopens no port", || rollback(platform, &with_cache("256MiB")))?;
+    let applied = || platform.apply(&with_cache("256MiB"));
+    let checks: [Check<'_>; 9] = [
+        ("unusable-address", &|| unusable_address(platform, &spec(Ipv4Addr::new(192, 0, 2, 77), ""))),
+        ("killed-child", &|| applied().and_then(|_| killed_child(platform))),
+        ("old-transaction", &|| applied().and_then(|_| old_transaction(platform))),
+        ("shrunk-cache", &|| applied().and_then(|_| shrunk_cache(platform, &with_cache("96MiB")))),
+        ("flushed-rules", &|| applied().and_then(|_| flushes(platform, address))),
+        ("unrepairable-rules", &|| applied().and_then(|_| beyond_repair(platform, address))),
+        ("no-report", &|| applied().and_then(|_| unreported(platform))),
+        ("app-rollback", &|| applied().and_then(|_| rollback(platform, &with_cache("256MiB")))),
+        ("database-rollback", &|| applied().and_then(|_| database_rollback(platform, &with_cache("256MiB")))),
+    ];
+    cases::run(&checks)?;
     remove(platform, &["web", "edge", "db", "cache"])?;
     Ok(json!({}))
 }
@@ -231,6 +234,18 @@ fn rollback(platform: &Platform, spec: &str) -> Result<()> {
     Ok(())
 }
 
+fn database_rollback(platform: &Platform, spec: &str) -> Result<()> {
+    platform.apply(&spec.replace(", 192.0.2.2]", "]"))?;
+    platform.cli.run(&["--yes", "service", "rollback", "db"])?;
+    let shown: Value = platform.cli.json(&["spec", "show"])?;
+    let live = shown["live"].to_string();
+    ensure!(
+        live.contains("192.0.2.1") && !live.contains("192.0.2.2"),
+        "the removed address is allowed again: {live}"
+    );
+    Ok(())
+}
+
 fn unreported(platform: &Platform) -> Result<()> {
     let hosts = platform.hosts()?;
     let each = |act: fn(&Host, &str) -> Result<()>, unit| hosts.iter().try_for_each(|host| act(host, unit));
@@ -242,8 +257,8 @@ fn unreported(platform: &Platform) -> Result<()> {
     each(Host::unit_stop, "muster-agent")?;
     each(Host::unit_start, "muster-coordinator")?;
     let status = wait("a quorum", SOON, || platform.status())?;
+    each(Host::unit_start, "muster-agent")?;
     let words: Vec<_> = status.services.iter().map(|it| (&it.name, it.health.word)).collect();
     ensure!(words.iter().all(|(_, word)| *word == HealthWord::Unknown), "without any agent: {words:?}");
-    each(Host::unit_start, "muster-agent")?;
     ["web", "edge", "db"].iter().try_for_each(|name| platform.wait_healthy(name, SOON).map(drop))
 }

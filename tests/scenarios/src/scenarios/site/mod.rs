@@ -58,7 +58,7 @@ pub const SCENARIOS: &[Scenario] = &[
         images: &[],
         runs: 1,
         medians: &[],
-        act: volumes::upkeep,
+        act: standby::run,
     },
     Scenario {
         name: "site-floating",

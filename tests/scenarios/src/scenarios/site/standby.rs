@@ -9,11 +9,12 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use muster_model::view::OperationView;
+use muster_model::view::{OperationView, StandbyView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::{SOON, fresh_standby, place_of, remove, shell};
+use crate::cases;
 use crate::clock::{now_ms, step, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::partial_failures::site::{DISK_GIB, settle};
@@ -34,61 +35,115 @@ const NOTES: &str = r#"  notes:
           echo "$QUERY_STRING" | dd of=/data/log oflag=append conv=notrunc,fsync 2>/dev/null && printf '\r\nstored'
 "#;
 const AUTOMATIC: &str = "    standby: { failover: automatic }\n";
-const FILL: &str = "cd /data; mkdir tree; for n in $(seq 10000); do echo $n >tree/$n; done; \
-    echo end | dd of=sparse bs=1M seek=8192 2>/dev/null";
+const FILL: &str = "cd /data; mkdir tree; for n in $(seq 10000); do echo $n >tree/$n; done";
+const HOLES: &str = "echo end | dd of=/data/sparse bs=1M seek=8192 2>&1";
 /// Leaves no pause between two writes, so that each pass needs a freeze.
 const BUSY: &str = "(while :; do echo line; usleep 3000; done >>/data/busy) >/dev/null 2>&1 &";
 const LOSS_MAX_MS: u64 = 5_000;
 /// The stamps and the sender's figures, with a margin for the other tasks of an idle platform.
 const IDLE_ENTRIES_MAX: u64 = 10;
 const LARGE_MIB: u64 = 60;
-/// Slows the large packets of the mesh, so that a move lasts on any machine.
-const THROTTLE: &str = "udp dport 51820 meta length > 1000 limit rate over 6 mbytes/second";
+/// Those of the mesh. Heartbeats and leases do not need them.
+const LARGE_PACKETS: &str = "udp dport 51820 meta length > 1000";
 const FILLER: &str = "/var/lib/muster/filler";
 
 pub fn run(platform: &Platform) -> Result<Value> {
-    let (hosts, apply) = (platform.hosts()?, |more| {
-        platform.apply(&specs::platform(&platform.settings, &[NOTES.to_owned() + more]))
-    });
     step("each host gets a data disk", || {
-        hosts.iter().try_for_each(|host| host.add_data_disk(DISK_GIB))?;
+        platform.hosts()?.iter().try_for_each(|host| host.add_data_disk(DISK_GIB))?;
         settle(platform)
     })?;
-    step("10,000 files and 8 GiB of holes", || apply("").and_then(|_| shell(platform, "notes", FILL)))?;
-    let sent_mib = step("a move shows progress, and sends no holes", || sparse_move(platform))?;
-    step("an automatic standby", || {
-        apply(AUTOMATIC)?;
-        wait("its lease", SOON, || {
-            fresh_standby(platform, "notes")?.automatic.then_some(()).context("none yet")
-        })
-    })?;
-    let entries = step("an idle copy stays fresh", || idle(platform))?;
+    step("10,000 files", || apply(platform, "").and_then(|_| shell(platform, "notes", FILL)))?;
+    let all: [(&str, &dyn Fn() -> Result<Value>); 6] = [
+        ("sparse-move", &|| Ok(json!({ "sent_mib": sparse_move(platform)? }))),
+        ("lease-warning", &|| lease_warning(platform).map(|()| Value::Null)),
+        ("idle", &|| Ok(json!({ "raft_entries": idle(platform)? }))),
+        ("drained-standby", &|| drained_standby(platform).map(|()| Value::Null)),
+        ("full-disks", &|| full_disks(platform)),
+        ("long-freeze", &|| super::volumes::long_freeze(platform)),
+    ];
+    let samples = cases::run(&all)?;
+    remove(platform, &["notes"]).map(|()| samples)
+}
+
+fn apply(platform: &Platform, more: &str) -> Result<String> {
+    platform.apply(&specs::platform(&platform.settings, &[NOTES.to_owned() + more]))
+}
+
+fn standby(platform: &Platform) -> Result<StandbyView> {
+    platform.service("notes")?.standby.pop().context("no standby")
+}
+
+/// Waits until a standby could take over, and returns its host.
+fn arm(platform: &Platform) -> Result<Host> {
+    apply(platform, AUTOMATIC)?;
+    wait("an automatic standby", SOON, || {
+        let standby = standby(platform)?;
+        platform.testbed.host(&standby.host.filter(|_| standby.automatic).context("none yet")?)
+    })
+}
+
+fn lease_warning(platform: &Platform) -> Result<()> {
+    let plan = apply(platform, AUTOMATIC)?;
+    ensure!(plan.contains("is cut off from the network"), "{plan}");
+    Ok(())
+}
+
+/// The complete copy stays until its successor is complete.
+fn drained_standby(platform: &Platform) -> Result<()> {
+    let old = arm(platform)?;
+    let has_copy =
+        || exec(&old, &["find", "/var/lib/muster/agent/copies", "-name", "10000"]).map(|it| !it.is_empty());
+    platform.testbed.filter(LARGE_PACKETS)?;
+    platform.cli.run(&["--yes", "host", "drain", "--detach", old.name()])?;
+    let was_kept = wait("another standby host", SOON, || {
+        ensure!(standby(platform)?.host.is_some_and(|host| host != old.name()), "none yet");
+        sleep(Duration::from_secs(5));
+        has_copy()
+    });
+    platform.testbed.heal()?;
+    wait("the old copy is deleted", SOON, || (!has_copy()?).then_some(()).context("it is still there"))?;
+    platform.cli.run(&["--yes", "host", "uncordon", old.name()])?;
+    ensure!(was_kept?, "the only copy was deleted before its successor was complete");
+    Ok(())
+}
+
+/// The app's host loses power while all disks are 92 % full.
+fn full_disks(platform: &Platform) -> Result<Value> {
+    arm(platform)?;
+    let (hosts, source) = (platform.hosts()?, place_of(platform, "notes")?.0);
     let fill = format!(
         "df -B1 --output=used,avail /var/lib/muster | awk 'NR == 2 {{ printf \"%.0f\", $2 - ($1 + $2) * 0.08 }}' \
          | xargs fallocate {FILLER} -l"
     );
     hosts.iter().try_for_each(|host| exec(host, &["sh", "-ec", &fill]).map(drop))?;
-    let source = place_of(platform, "notes")?.0;
     shell(platform, "notes", BUSY)?;
-    let loss = step("its host loses power, with all disks 92 % full", || power_loss(platform, &source));
+    let filled = now_ms();
+    let fresh = wait("a pass on the full disks", SOON / 2, || {
+        let standby = standby(platform)?;
+        ensure!(standby.as_of.is_some_and(|at| at.0 > filled + 1_000), "{standby:?}");
+        Ok(())
+    });
+    let loss = fresh.and_then(|()| power_loss(platform, &source));
     source.start()?;
     hosts.iter().try_for_each(|host| exec(host, &["rm", FILLER]).map(drop))?;
-    let loss = loss?;
-    settle(platform)?;
-    remove(platform, &["notes"])?;
-    Ok(json!({ "sent_mib": sent_mib, "idle_entries": entries, "power_loss": loss }))
+    settle(platform).and(loss)
 }
 
 /// Returns the MiB that the source has sent.
 fn sparse_move(platform: &Platform) -> Result<u64> {
-    shell(platform, "notes", &format!("dd if=/dev/urandom of=/data/large bs=1M count={LARGE_MIB} 2>&1"))?;
+    shell(
+        platform,
+        "notes",
+        &format!("{HOLES}; dd if=/dev/urandom of=/data/large bs=1M count={LARGE_MIB} 2>&1"),
+    )?;
     let source = place_of(platform, "notes")?.0;
     let sent = || -> Result<u64> {
         let counters = exec(&source, &["awk", "$1 == \"muster0:\" { print $10 }", "/proc/net/dev"])?;
         Ok(counters.trim().parse::<u64>()? >> 20)
     };
     let before = sent()?;
-    platform.testbed.filter(THROTTLE)?;
+    // So that the move lasts on any machine.
+    platform.testbed.filter(&format!("{LARGE_PACKETS} limit rate over 6 mbytes/second"))?;
     let mut command = platform.cli.command(&["--yes", "service", "replace", "notes/1"]);
     let mut replace = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
     let shown = wait("the move's progress", Duration::from_secs(60), || {
@@ -114,6 +169,8 @@ fn sparse_move(platform: &Platform) -> Result<u64> {
 
 /// Returns the number of Raft entries in 20 s.
 fn idle(platform: &Platform) -> Result<u64> {
+    arm(platform)?;
+    fresh_standby(platform, "notes")?;
     let first = platform.status()?;
     let mut last = first.clone();
     while last.at.since(first.at).0 < 20_000 {

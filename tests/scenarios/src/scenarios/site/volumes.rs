@@ -81,7 +81,7 @@ pub fn run(platform: &Platform) -> Result<Value> {
 /// Each pass reads this whole file during its freeze.
 const LARGE_FILE: &str = "dd if=/dev/zero of=/data/log bs=1M count=1500 conv=notrunc";
 
-pub fn upkeep(platform: &Platform) -> Result<Value> {
+pub fn long_freeze(platform: &Platform) -> Result<Value> {
     let app = format!("{WRITER}    probe: {{ exec: {{ argv: [\"true\"] }}, every: 1s, timeout: 1s }}\n");
     let apply = |more| platform.apply(&specs::platform(&platform.settings, &[app.clone() + more]));
     apply("")?;
@@ -89,18 +89,16 @@ pub fn upkeep(platform: &Platform) -> Result<Value> {
     let count = || platform.cli.run(&["events"]).map(|text| text.matches("not ready").count());
     let before = count()?;
     apply("    standby: { every: 10s, max_freeze: 30s }\n")?;
-    let freeze = step("a long freeze", || {
-        wait("a freeze", SOON, || {
-            platform.service("files")?.standby.pop().and_then(|it| it.freeze_ms).context("none yet")
-        })
+    let freeze = wait("a freeze", SOON, || {
+        platform.service("files")?.standby.pop().and_then(|it| it.freeze_ms).context("none yet")
     })?;
     ensure!(count()? == before, "a freeze of {freeze} made the member unready");
     wait("a small file", SOON, || shell(platform, "files", "echo kept >/data/log"))?;
     let host = place_of(platform, "files")?.0;
-    step("maintenance", || platform.cli.run(&["--yes", "host", "maintenance", host.name()]))?;
+    platform.cli.run(&["--yes", "host", "maintenance", host.name()])?;
     ensure!(place_of(platform, "files")?.0.name() != host.name(), "the app has not moved");
     wait("its last writes", SOON, || shell(platform, "files", "grep kept /data/log; grep stop /data/log"))?;
     platform.cli.run(&["--yes", "host", "uncordon", host.name()])?;
     wait("the move has ended", SOON, || remove(platform, &["files"]))?;
-    Ok(json!({ "freeze_ms": freeze, "automatic": super::standby::run(platform)? }))
+    Ok(json!({ "freeze_ms": freeze }))
 }

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use muster_model::view::EventView;
 use muster_testbed::Host;
 
-use super::site::Site;
+use super::site::{Site, Store};
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::site::SOON;
@@ -16,7 +16,7 @@ const MESH: &str = "udp dport 51820";
 
 #[derive(Debug, Clone, Copy)]
 pub enum Expected {
-    /// No host is taken out, and nothing is fenced.
+    /// No host is taken out, nothing is fenced, and no role moves.
     NoRepair,
     /// PostgreSQL may fail over, which loses nothing.
     AppStays,
@@ -31,31 +31,26 @@ pub enum Expected {
 pub struct Case {
     pub name: &'static str,
     pub expected: Expected,
-    /// The hosts without the app keep their power, so a client of PostgreSQL can run on one.
-    pub keeps_a_client: bool,
     pub inject: fn(&Site<'_>, &Host) -> Result<()>,
 }
 
 const fn case(name: &'static str, expected: Expected, inject: fn(&Site<'_>, &Host) -> Result<()>) -> Case {
-    Case { name, expected, keeps_a_client: true, inject }
+    Case { name, expected, inject }
 }
 
-pub const CASES: [Case; 9] = [
+pub const CASES: [Case; 12] = [
     case("shared-stall", Expected::NoRepair, shared_stall),
     case("shared-loss", Expected::NoRepair, shared_loss),
     case("lossy-host", Expected::Move, lossy_host),
-    Case {
-        keeps_a_client: false,
-        ..case("late-boot", Expected::AppStays, |site, host| outage(site, host, 40))
-    },
-    case("pause", Expected::OriginalOrTakeover, pause),
+    case("late-boot", Expected::AppStays, |site, host| outage(site, host, 40)),
+    case("pause", Expected::OriginalOrTakeover, |_, host| pause(host, 9)),
+    case("short-pause", Expected::AppStays, |_, host| pause(host, 6)),
     case("power-loss", Expected::Takeover, power_loss),
-    case("network-outage", Expected::AppStays, network_outage),
+    case("network-outage", Expected::NoRepair, network_outage),
     case("mesh-outage", Expected::NoRepair, |site, host| shared_mesh_outage(site.platform, host)),
-    Case {
-        keeps_a_client: false,
-        ..case("joint-boot", Expected::AppStays, |site, host| outage(site, host, 0))
-    },
+    case("joint-boot", Expected::AppStays, |site, host| outage(site, host, 0)),
+    case("busy-disk", Expected::NoRepair, busy_disk),
+    case("absent-agent", Expected::NoRepair, absent_agent),
 ];
 
 fn seconds(count: u64) {
@@ -80,6 +75,29 @@ fn shared_stall(site: &Site<'_>, host: &Host) -> Result<()> {
     host.stall_disk(false)?;
     seconds(12);
     Ok(())
+}
+
+/// Small requests use up a quota of 100 a second, so that each flush waits for seconds. cgroups queue reads and writes
+/// separately, so the load has both.
+fn busy_disk(_: &Site<'_>, host: &Host) -> Result<()> {
+    let load = "cd /var/lib/muster; for n in $(seq 150); do \
+        dd if=busy of=/dev/null bs=4k count=16 iflag=direct & dd if=/dev/zero of=busy bs=4k count=16 oflag=direct conv=notrunc & \
+        done 2>/dev/null; wait; rm busy";
+    exec(host, &["dd", "if=/dev/zero", "of=/var/lib/muster/busy", "bs=1M", "count=1", "oflag=direct"])?;
+    host.limit_disk(Some(100))?;
+    let loaded = exec(host, &["sh", "-c", load]);
+    host.limit_disk(None).and(loaded.map(drop))
+}
+
+/// The agent's last heartbeat reports a short stall, which ends while the agent is stopped.
+fn absent_agent(_: &Site<'_>, host: &Host) -> Result<()> {
+    host.stall_disk(true)?;
+    seconds(4);
+    // A process that waits for the disk exits only after the stall.
+    exec(host, &["pkill", "-KILL", "-f", "muster-agent run"]).and(host.stall_disk(false))?;
+    host.unit_stop("muster-agent")?;
+    seconds(15);
+    host.unit_start("muster-agent")
 }
 
 /// The restarted agent measures no loss for 20 s.
@@ -120,7 +138,7 @@ fn served_elsewhere(site: &Site<'_>, host: &Host) -> Result<()> {
         seconds(1);
         let members = site.platform.service("wiki")?.members;
         ensure!(members.iter().any(|it| it.ready && it.host.as_str() != host.name()), "it has not moved");
-        site.append().map(drop)
+        site.append(Store::Volume).map(drop)
     })
 }
 
@@ -153,9 +171,9 @@ fn outage(site: &Site<'_>, host: &Host, late: u64) -> Result<()> {
     host.start()
 }
 
-fn pause(_: &Site<'_>, host: &Host) -> Result<()> {
+fn pause(host: &Host, length: u64) -> Result<()> {
     host.pause()?;
-    seconds(9);
+    seconds(length);
     host.resume()?;
     seconds(5);
     Ok(())

@@ -4,13 +4,15 @@ mod faults;
 mod site;
 
 use anyhow::{Result, ensure};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 pub use self::faults::shared_mesh_outage;
 use self::faults::{CASES, Case, Expected};
-use self::site::Site;
-use crate::clock::{now_ms, step};
-use crate::platform::Platform;
+use self::site::{Site, Store};
+use crate::cases;
+use crate::clock::now_ms;
+use crate::scenarios::install::tutorial;
+use crate::scenarios::partial_failures::site::DISK_GIB;
 use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
@@ -21,7 +23,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     images: &["traefik", "backup", "backup-postgres-17"],
     runs: 3,
     medians: &[],
-    act: run,
+    act: |platform| tutorial::with_app(platform, |host| host.add_data_disk(DISK_GIB), run),
 }];
 
 /// The most that a lost host may cost, in milliseconds of writes.
@@ -29,75 +31,83 @@ const LOSS_MAX: u64 = 5_000;
 /// The events that show a repair.
 const REPAIRS: [&str; 3] = ["host-impaired", "fence-confirmed", "volume-failover"];
 
-/// `MUSTER_SHOW_FAULTS` selects some of the cases.
-fn run(platform: &Platform) -> Result<Value> {
-    let selected = std::env::var("MUSTER_SHOW_FAULTS").ok();
-    let cases = CASES
-        .iter()
-        .filter(|case| selected.as_ref().is_none_or(|all| all.split(',').any(|it| it == case.name)));
-    let site = step("the site", || Site::create(platform))?;
-    let (mut samples, mut failures) = (Map::new(), Vec::new());
-    for case in cases {
-        let sample = step(case.name, || site.observe(case))?;
-        println!("   {}", sample.json());
-        failures.extend(sample.check(case.expected).err().map(|error| format!("{}: {error:#}", case.name)));
-        samples.insert(case.name.to_owned(), sample.json());
-    }
-    ensure!(!samples.is_empty(), "MUSTER_SHOW_FAULTS names no case");
-    ensure!(failures.is_empty(), "{}", failures.join("\n"));
-    site.remove().map(|()| Value::Object(samples))
+fn run(mut tutorial: tutorial::Site<'_>) -> Result<Value> {
+    let site = &Site::extend(&mut tutorial)?;
+    cases::run(&CASES.map(|case| (case.name, move || site.observe(&case)?.check(case.expected))))
 }
 
-/// What one fault cost.
-struct Sample {
-    /// The times of the acknowledged lines, and of those that are lost.
+/// The times of a visitor's acknowledged lines, and of those that are lost.
+struct Writes {
     acknowledged: Vec<u64>,
     lost: Vec<u64>,
-    has_moved: bool,
-    repairs: Vec<String>,
 }
 
-impl Sample {
+impl Writes {
     fn lost_ms(&self) -> u64 {
         self.lost.last().zip(self.lost.first()).map_or(0, |(last, first)| last - first)
     }
 
     fn json(&self) -> Value {
         let gap = self.acknowledged.windows(2).map(|pair| pair[1] - pair[0]).max();
-        json!({
-            "acknowledged": self.acknowledged.len(), "lost": self.lost.len(), "lost_ms": self.lost_ms(), "gap_ms": gap,
-            "moved": self.has_moved, "repairs": self.repairs,
-        })
+        json!({ "acknowledged": self.acknowledged.len(), "lost": self.lost.len(), "lost_ms": self.lost_ms(), "gap_ms": gap })
     }
+}
 
-    fn check(&self, expected: Expected) -> Result<()> {
-        let is_right = match expected {
-            Expected::NoRepair => self.lost.is_empty() && !self.has_moved && self.repairs.is_empty(),
-            Expected::AppStays => self.lost.is_empty() && !self.has_moved,
-            Expected::Move => self.lost.is_empty() && self.has_moved,
-            Expected::Takeover => self.has_moved && self.lost_ms() <= LOSS_MAX,
-            Expected::OriginalOrTakeover => {
-                self.lost.is_empty() || self.has_moved && self.lost_ms() <= LOSS_MAX
-            }
+/// What one fault cost.
+struct Sample {
+    volume: Writes,
+    database: Writes,
+    app_moved: bool,
+    primary_moved: bool,
+    /// Whether the kept data has all lost lines; absent if the status reports no writes as left behind.
+    is_kept: Option<bool>,
+    repairs: Vec<String>,
+}
+
+impl Sample {
+    fn check(&self, expected: Expected) -> Result<Value> {
+        let is_lossless = self.volume.lost.is_empty() && self.is_kept.is_none();
+        let has_stayed = is_lossless && !self.app_moved;
+        let is_takeover = self.app_moved && self.volume.lost_ms() <= LOSS_MAX && self.is_kept == Some(true);
+        let is_expected = match expected {
+            Expected::NoRepair => has_stayed && !self.primary_moved && self.repairs.is_empty(),
+            Expected::AppStays => has_stayed,
+            Expected::Move => is_lossless && self.app_moved,
+            Expected::Takeover => is_takeover,
+            Expected::OriginalOrTakeover => has_stayed || is_takeover,
         };
-        ensure!(is_right, "expected {expected:?}, found {}", self.json());
-        Ok(())
+        let sample = json!({
+            "volume": self.volume.json(), "database": self.database.json(), "app_moved": self.app_moved,
+            "primary_moved": self.primary_moved, "kept": self.is_kept, "repairs": self.repairs,
+        });
+        ensure!(is_expected && self.database.lost.is_empty(), "expected {expected:?}, found {sample}");
+        Ok(sample)
     }
 }
 
 impl Site<'_> {
     fn observe(&self, case: &Case) -> Result<Sample> {
-        let host = self.prepare()?;
-        let (begin, writer) =
-            (now_ms(), case.keeps_a_client.then(|| self.database_writer(&host)).transpose()?);
-        let acknowledged = self.appending(|| (case.inject)(self, &host).and_then(|()| self.settle()))?;
-        if let Some(writer) = writer {
-            crate::writer::judge_losses(&writer.finish()?, 20)?;
-        }
-        let stored = self.lines()?;
-        let lost = acknowledged.iter().copied().filter(|line| !stored.contains(line)).collect();
+        let primary = || self.platform.leader("db").map(|(member, _)| member.slot);
+        let (host, first_primary, begin) = (self.prepare()?, primary()?, now_ms());
+        let [volume, database] =
+            self.appending(|| (case.inject)(self, &host).and_then(|()| self.settle()))?;
+        let (volume, database) =
+            (self.writes(Store::Volume, volume)?, self.writes(Store::Database, database)?);
         let mut repairs = faults::events(self.platform, begin)?;
         repairs.retain(|code| REPAIRS.contains(&code.as_str()));
-        Ok(Sample { acknowledged, lost, has_moved: self.app_host()?.name() != host.name(), repairs })
+        Ok(Sample {
+            app_moved: self.app_host()?.name() != host.name(),
+            primary_moved: primary()? != first_primary,
+            is_kept: self.take_kept_lines()?.map(|kept| volume.lost.iter().all(|line| kept.contains(line))),
+            volume,
+            database,
+            repairs,
+        })
+    }
+
+    fn writes(&self, store: Store, acknowledged: Vec<u64>) -> Result<Writes> {
+        let stored = self.lines(store)?;
+        let lost = acknowledged.iter().copied().filter(|line| !stored.contains(line)).collect();
+        Ok(Writes { acknowledged, lost })
     }
 }

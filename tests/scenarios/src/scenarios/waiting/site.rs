@@ -1,25 +1,29 @@
-//! A site with default settings: a gateway on a floating address, PostgreSQL with backups, and an app with an automatic standby.
+//! The tutorial's site with backups, a floating address and an app with an automatic standby, and its visitors.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::io::{Read, Write};
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use muster_model::view::ProblemType;
 use muster_testbed::Host;
+use rustls::ClientConfig;
 
 use crate::clock::{now_ms, wait};
 use crate::platform::Platform;
-use crate::scenarios::backups::repository::Repository;
-use crate::scenarios::gateway::https::Client;
+use crate::scenarios::gateway::https::{Client, connect_within};
+use crate::scenarios::install::tutorial::{self, DOMAIN};
 use crate::scenarios::partial_failures::site::settle;
 use crate::scenarios::site::{SOON, place_of};
-use crate::writer::{Writer, connections_of};
 
-const URL: &str = "https://wiki.example.test";
+const WIKI_DOMAIN: &str = "wiki.example.test";
 const INTERVAL: Duration = Duration::from_millis(200);
-const IMPATIENT: [&str; 4] = ["--connect-timeout", "1", "--max-time", "2"];
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// `/cgi-bin/append?LINE` responds once the line is on the disk.
 const WIKI: &str = r#"  wiki:
     kind: app
@@ -35,37 +39,40 @@ const WIKI: &str = r#"  wiki:
       - path: /append
         content: |
           #!/bin/sh
-          echo "$QUERY_STRING" | dd of=/data/lines oflag=append conv=notrunc,fsync 2>/dev/null && printf '\r\nstored'
+          echo "$QUERY_STRING" | dd of=/data/lines oflag=append conv=notrunc,fsync 2>/dev/null && printf '\r\nsaved'
     volumes: ["data:/data"]
     standby: { failover: automatic }
     probe: { http: { port: 8080, path: /ready } }
     routes: [{ host: wiki.example.test, port: 8080 }]
-  db: { kind: postgres }
 "#;
+
+/// Where a visitor's lines are stored.
+#[derive(Clone, Copy)]
+pub enum Store {
+    /// The wiki's volume.
+    Volume,
+    /// PostgreSQL, through the tutorial's app.
+    Database,
+}
 
 pub struct Site<'a> {
     pub platform: &'a Platform,
     address: Ipv4Addr,
     client: Client,
-    _repository: Repository,
+    tls: Arc<ClientConfig>,
 }
 
 impl<'a> Site<'a> {
-    pub fn create(platform: &'a Platform) -> Result<Self> {
-        let address = platform.hosts()?.iter().map(Host::join_segment).collect::<Result<Vec<_>>>()?[0];
-        let edge = format!(
-            "  edge: {{ kind: gateway, replicas: 3, entry: {{ floating: {{ provider: arp, address: {address} }} }} }}\n"
-        );
-        let repository = Repository::start(platform)?;
-        repository.apply(platform, &[], &[edge, WIKI.to_owned()])?;
-        Ok(Self { platform, address, client: Client::of_platform(platform)?, _repository: repository })
-    }
-
-    pub fn remove(self) -> Result<()> {
-        for name in ["wiki", "edge", "db"] {
-            self.platform.cli.run(&["--yes", "service", "remove", name, "--destroy-data"])?;
-        }
-        Ok(())
+    pub fn extend(site: &mut tutorial::Site<'a>) -> Result<Self> {
+        let address = site.platform.hosts()?.iter().map(Host::join_segment).collect::<Result<Vec<_>>>()?[0];
+        let file = site.reader.file("platform.yaml");
+        let edge =
+            format!("\n{WIKI}  edge:\n    entry: {{ floating: {{ provider: arp, address: {address} }} }}\n");
+        fs::write(&file, fs::read_to_string(&file)?.replacen("\n  edge:\n", &edge, 1))?;
+        site.reader.skip_to("Back up");
+        site.back_up()?;
+        let client = site.pebble.client();
+        Ok(Self { platform: site.platform, address, tls: client.tls()?, client })
     }
 
     pub fn app_host(&self) -> Result<Host> {
@@ -83,54 +90,81 @@ impl<'a> Site<'a> {
         self.app_host()
     }
 
-    /// Waits until the platform is healthy and accepts a line.
+    /// Waits until the platform is healthy, and both stores accept a line.
     pub fn settle(&self) -> Result<()> {
         settle(self.platform)?;
-        wait("the site", SOON, || self.append().map(drop))
-    }
-
-    /// A writer to PostgreSQL on another host than this one.
-    pub fn database_writer(&self, avoided: &Host) -> Result<Writer> {
-        let host =
-            self.platform.hosts()?.into_iter().find(|it| it.name() != avoided.name()).context("one host")?;
-        let writer = Writer::start(host, "db", &connections_of(self.platform, "db", "write")?, 18_090)?;
-        writer.wait_steady().map(|()| writer)
+        wait("the site", SOON, || {
+            self.append(Store::Volume).and_then(|_| self.append(Store::Database)).map(drop)
+        })
     }
 
     /// Appends the present time.
-    pub fn append(&self) -> Result<u64> {
+    pub fn append(&self, store: Store) -> Result<u64> {
         let line = now_ms();
-        let response =
-            self.client.expect(200, self.address, &format!("{URL}/cgi-bin/append?{line}"), &IMPATIENT)?;
-        ensure!(response.body.trim() == "stored", "{response:?}");
+        let (name, path) = match store {
+            Store::Volume => (WIKI_DOMAIN, format!("/cgi-bin/append?{line}")),
+            Store::Database => (DOMAIN, "/".to_owned()),
+        };
+        let length = line.to_string().len();
+        let request =
+            format!("POST {path} HTTP/1.0\r\nHost: {name}\r\nContent-Length: {length}\r\n\r\n{line}");
+        let (mut stream, mut response) =
+            (connect_within(&self.tls, (self.address, 443).into(), name, TIMEOUT)?, String::new());
+        stream.write_all(request.as_bytes())?;
+        stream.read_to_string(&mut response)?;
+        ensure!(response.trim_end().ends_with("\nsaved"), "{response}");
         Ok(line)
     }
 
-    /// Appends five lines a second, from ten seconds before `act` until its end. Returns the acknowledged ones.
-    pub fn appending(&self, act: impl FnOnce() -> Result<()>) -> Result<Vec<u64>> {
+    /// Appends five lines a second to each store, from ten seconds before `act` until its end. Returns the acknowledged
+    /// lines of the volume and of the database.
+    pub fn appending(&self, act: impl FnOnce() -> Result<()>) -> Result<[Vec<u64>; 2]> {
         let is_over = AtomicBool::new(false);
+        let visit = &|store| {
+            let mut lines = Vec::new();
+            while !is_over.load(Ordering::Relaxed) {
+                sleep(INTERVAL - Duration::from_millis(now_ms() % 200));
+                lines.extend(self.append(store).ok());
+            }
+            lines
+        };
         std::thread::scope(|scope| {
-            let client = scope.spawn(|| {
-                let mut lines = Vec::new();
-                while !is_over.load(Ordering::Relaxed) {
-                    lines.extend(self.append().ok());
-                    sleep(INTERVAL - Duration::from_millis(now_ms() % 200));
-                }
-                lines
-            });
+            let clients = [Store::Volume, Store::Database].map(|store| scope.spawn(move || visit(store)));
             sleep(Duration::from_secs(10));
             let result = act();
             is_over.store(true, Ordering::Relaxed);
-            let lines = client.join().map_err(|_| anyhow!("the client panicked"))?;
-            ensure!(lines.len() >= 10, "only {} lines were acknowledged", lines.len());
-            result.map(|()| lines)
+            let [volume, database] = clients.map(|client| {
+                let lines = client.join().map_err(|_| anyhow!("the client panicked"))?;
+                ensure!(lines.len() >= 10, "only {} lines were acknowledged", lines.len());
+                Ok(lines)
+            });
+            result.and_then(|()| Ok([volume?, database?]))
         })
     }
 
     /// The lines that the site serves.
-    pub fn lines(&self) -> Result<BTreeSet<u64>> {
-        let response =
-            wait("the lines", SOON, || self.client.expect(200, self.address, &format!("{URL}/lines"), &[]))?;
-        Ok(response.body.lines().filter_map(|line| line.parse().ok()).collect())
+    pub fn lines(&self, store: Store) -> Result<BTreeSet<u64>> {
+        let url = match store {
+            Store::Volume => format!("https://{WIKI_DOMAIN}/lines"),
+            Store::Database => format!("https://{DOMAIN}/"),
+        };
+        Ok(parse(&wait("the lines", SOON, || self.client.expect(200, self.address, &url, &[]))?.body))
     }
+
+    /// If the status says that a takeover left writes behind, reads them with the command that it names, and dismisses them.
+    pub fn take_kept_lines(&self) -> Result<Option<BTreeSet<u64>>> {
+        wait("the kept lines", SOON, || {
+            let mut problems = self.platform.status()?.problems.into_iter();
+            let Some(problem) = problems.find(|it| it.code == ProblemType::WritesLeftBehind) else {
+                return Ok(None);
+            };
+            let command = problem.command.split(' ').skip(1).chain(["data/lines", "--copy-to", "-"]);
+            let lines = parse(&self.platform.cli.run(&Vec::from_iter(command))?);
+            self.platform.cli.run(&["--yes", "data", "dismiss", "wiki"]).map(|_| Some(lines))
+        })
+    }
+}
+
+fn parse(text: &str) -> BTreeSet<u64> {
+    text.lines().filter_map(|line| line.parse().ok()).collect()
 }

@@ -9,9 +9,11 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use self::page::{DOMAIN, Servers};
+pub use self::page::DOMAIN;
+use self::page::Servers;
 use self::reader::Reader;
 use super::provision::{seeded_testbed, share_context};
 use crate::clock::{step, wait};
@@ -29,33 +31,49 @@ pub const TUTORIAL: Scenario = Scenario {
     images: &["backup", "backup-postgres-17", "traefik"],
     runs: 1,
     medians: &[],
-    act: |platform| with_app(platform, rest),
+    act: |platform| with_app(platform, |_| Ok(()), rest),
 };
 
 pub const DEPLOYS: Scenario = Scenario {
     name: "tutorial-deploys",
     what: "twenty deploys of the tutorial's app under load, five of them broken, fail no request and leave few images",
     images: &["traefik"],
-    act: |platform| with_app(platform, deploys::run),
+    act: |platform| with_app(platform, |_| Ok(()), deploys::run),
     ..TUTORIAL
 };
 
 /// The tutorial's platform once the app serves.
-struct Site<'a> {
-    platform: &'a Platform,
-    reader: Reader<'a>,
-    pebble: Pebble,
+pub struct Site<'a> {
+    pub platform: &'a Platform,
+    pub reader: Reader<'a>,
+    pub pebble: Pebble,
     repository: Repository,
     hosts: [Ipv4Addr; 3],
+}
+
+impl Site<'_> {
+    /// Follows the section on backups, which applies the spec.
+    pub fn back_up(&mut self) -> Result<()> {
+        for name in ["access-key", "secret-key", "passphrase"] {
+            fs::copy(self.repository.file(name), self.reader.file(name))?;
+        }
+        self.reader.follow("Back up").map(drop)
+    }
 }
 
 const SOON: Duration = Duration::from_secs(90);
 const ONE_NOTE: &str = "My notes\nfirst note\n";
 const TWO_NOTES: &str = "My notes\nfirst note\nsecond note\n";
 
-fn with_app(platform: &Platform, then: fn(Site<'_>) -> Result<Value>) -> Result<Value> {
+/// Follows the tutorial until the app serves. `equip` changes each host while it is still empty.
+pub fn with_app(
+    platform: &Platform,
+    equip: fn(&Host) -> Result<()>,
+    then: fn(Site<'_>) -> Result<Value>,
+) -> Result<Value> {
     let testbed = seeded_testbed(platform)?;
     let booted = step("three empty hosts", || testbed.up(3))?;
+    booted.iter().try_for_each(equip)?;
     let hosts = [0, 1, 2].map(|index| booted[index].address());
     let pebble = Pebble::start(platform, hosts[0], Duration::from_secs(90 * 86_400))?;
     let repository = Repository::start(platform)?;
@@ -78,17 +96,15 @@ fn with_app(platform: &Platform, then: fn(Site<'_>) -> Result<Value>) -> Result<
     then(Site { platform, reader, pebble, repository, hosts })
 }
 
-fn rest(Site { platform, mut reader, pebble, repository, hosts }: Site<'_>) -> Result<Value> {
-    ends_with(&reader.follow("Deploy a new version")?, ONE_NOTE)?;
-    serves(&pebble, &hosts, ONE_NOTE)?;
+fn rest(mut site: Site<'_>) -> Result<Value> {
+    ends_with(&site.reader.follow("Deploy a new version")?, ONE_NOTE)?;
+    serves(&site.pebble, &site.hosts, ONE_NOTE)?;
 
-    lose_host(platform, &mut reader, &pebble, &hosts)?;
-    serves(&pebble, &hosts, TWO_NOTES)?;
+    lose_host(site.platform, &mut site.reader, &site.pebble, &site.hosts)?;
+    serves(&site.pebble, &site.hosts, TWO_NOTES)?;
 
-    for name in ["access-key", "secret-key", "passphrase"] {
-        fs::copy(repository.file(name), reader.file(name))?;
-    }
-    reader.follow("Back up")?;
+    site.back_up()?;
+    let Site { mut reader, pebble, hosts, .. } = site;
     serves(&pebble, &hosts, TWO_NOTES)?;
 
     reader.follow("Restore")?;

@@ -1,4 +1,4 @@
-//! The reader's machine: a copy of the example app, a Docker Engine, and a shell that runs the page's blocks in order.
+//! The reader's machine: the Debian package, a copy of the example app, a Docker Engine, and a shell that runs the page's blocks in order.
 
 use std::collections::VecDeque;
 use std::fs::{self, OpenOptions};
@@ -13,17 +13,17 @@ use tempfile::TempDir;
 
 use super::page::Block;
 use crate::clock::step;
-use crate::scenarios::install::provision::{checkout, collect_binaries, succeeded};
+use crate::scenarios::install::provision::{Operator, checkout, succeeded};
 
 const EXAMPLE: &str = "deploy/examples/notes/.";
 /// Answers the prompts, for which there is no terminal.
-const PRELUDE: &str = r#"muster() { "$MUSTER_BIN_DIR/muster" --yes "$@"; }"#;
+const PRELUDE: &str = r#"muster() { "$INSTALLED_MUSTER" --yes "$@"; }"#;
 
 pub struct Reader<'a> {
     testbed: &'a Testbed,
     blocks: VecDeque<Block>,
     builder: Builder,
-    binaries: PathBuf,
+    muster: PathBuf,
     home: TempDir,
     project: TempDir,
 }
@@ -40,8 +40,8 @@ impl<'a> Reader<'a> {
             project.path().join("Dockerfile"),
             format!("FROM {}\n{stage}", builder.image_id(testbed.config(), "django")?),
         )?;
-        let (binaries, home) = (collect_binaries(testbed)?, tempfile::tempdir()?);
-        Ok(Self { testbed, blocks, builder, binaries, home, project })
+        let (muster, home) = (Operator::install(testbed)?.muster, tempfile::tempdir()?);
+        Ok(Self { testbed, blocks, builder, muster, home, project })
     }
 
     /// A file in the directory in which the commands run.
@@ -73,12 +73,17 @@ impl<'a> Reader<'a> {
         step(&block.heading, || succeeded(&mut self.shell(&block.script)))
     }
 
+    /// Omits the blocks before this heading.
+    pub fn skip_to(&mut self, heading: &str) {
+        while self.blocks.pop_front_if(|block| !block.heading.ends_with(heading)).is_some() {}
+    }
+
     pub fn shell(&self, script: &str) -> Command {
         let mut shell = Command::new("bash");
         shell.args(["-euxo", "pipefail", "-c"]).arg(format!("{PRELUDE}\n{script}"));
         shell.current_dir(self.project.path()).env_clear().envs(self.builder.environment().iter().cloned());
         shell.env("PATH", self.testbed.ssh().path()).env("HOME", self.home.path());
-        shell.env("MUSTER_BIN_DIR", &self.binaries);
+        shell.env("INSTALLED_MUSTER", &self.muster);
         shell
     }
 
