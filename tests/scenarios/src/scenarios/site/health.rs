@@ -33,7 +33,8 @@ const WEB: &str = r#"  web:
     routes: [{ host: web.example.test, port: 8080, redirect_https: false }]
 "#;
 const DATABASE: &str = "  db:\n    kind: postgres\n    mode: single\n    parameters: { autovacuum_freeze_max_age: 100000 }\n    \
-    tls: required\n    publish: { port: 5432, allow: [192.0.2.1, 192.0.2.2] }\n";
+    slots: [{ name: feed }]\n    tls: required\n    publish: { port: 5432, allow: [192.0.2.1, 192.0.2.2] }\n";
+const PSQL: &str = "psql -XAtq -h /run/postgresql -U postgres";
 /// A native table of that name keeps iptables, and so any repair, from working.
 const FOREIGN_NAT: &str = "nft 'flush ruleset; add table ip nat; add chain ip nat PREROUTING { type filter hook input priority 5; }'";
 
@@ -54,16 +55,18 @@ pub fn run(platform: &Platform) -> Result<Value> {
         )
     };
     let applied = || platform.apply(&with_cache("256MiB"));
-    let checks: [Check<'_>; 9] = [
+    let checks: [Check<'_>; 11] = [
         ("unusable-address", &|| unusable_address(platform, &spec(Ipv4Addr::new(192, 0, 2, 77), ""))),
         ("killed-child", &|| applied().and_then(|_| killed_child(platform))),
         ("old-transaction", &|| applied().and_then(|_| old_transaction(platform))),
+        ("idle-slot", &|| applied().and_then(|_| idle_slot(platform))),
         ("shrunk-cache", &|| applied().and_then(|_| shrunk_cache(platform, &with_cache("96MiB")))),
         ("flushed-rules", &|| applied().and_then(|_| flushes(platform, address))),
         ("unrepairable-rules", &|| applied().and_then(|_| beyond_repair(platform, address))),
         ("no-report", &|| applied().and_then(|_| unreported(platform))),
         ("app-rollback", &|| applied().and_then(|_| rollback(platform, &with_cache("256MiB")))),
         ("database-rollback", &|| applied().and_then(|_| database_rollback(platform, &with_cache("256MiB")))),
+        ("blocked-galera", &|| blocked_galera(platform, &with_cache("256MiB"))),
     ];
     cases::run(&checks)?;
     remove(platform, &["web", "edge", "db", "cache"])?;
@@ -123,20 +126,19 @@ fn killed_child(platform: &Platform) -> Result<()> {
 }
 
 fn old_transaction(platform: &Platform) -> Result<()> {
-    let psql = "psql -XAtq -h /run/postgresql -U postgres";
     let (host, name) = place_of(platform, "db")?;
-    let open = format!("{psql} -c 'BEGIN' -c 'SELECT txid_current()' -c 'SELECT pg_sleep(600)'");
+    let open = format!("{PSQL} -c 'BEGIN' -c 'SELECT txid_current()' -c 'SELECT pg_sleep(600)'");
     host.docker(&["exec", "-d", &name, "sh", "-c", &open], SOON)?;
     let pid = wait("the open transaction", SOON, || {
         let pid = shell(
             platform,
             "db",
-            &format!("{psql} -c \"SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'\""),
+            &format!("{PSQL} -c \"SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'\""),
         )?;
         Ok(pid.trim().parse::<u32>()?)
     })?;
     let burn = "DO $$ BEGIN FOR i IN 1..220000 LOOP PERFORM txid_current(); COMMIT; END LOOP; END $$";
-    shell(platform, "db", &format!("{psql} -c 'SET synchronous_commit = off' -c '{burn}'"))?;
+    shell(platform, "db", &format!("{PSQL} -c 'SET synchronous_commit = off' -c '{burn}'"))?;
     warned(
         platform,
         ProblemType::EngineWarning,
@@ -144,7 +146,34 @@ fn old_transaction(platform: &Platform) -> Result<()> {
         &format!("pid {pid} (user postgres"),
     )?;
     warned(platform, ProblemType::EngineWarning, "postgres-transaction-id-age", "is over 200000")?;
-    shell(platform, "db", &format!("{psql} -c 'SELECT pg_terminate_backend({pid})'")).map(drop)
+    shell(platform, "db", &format!("{PSQL} -c 'SELECT pg_terminate_backend({pid})'")).map(drop)
+}
+
+fn idle_slot(platform: &Platform) -> Result<()> {
+    shell(
+        platform,
+        "db",
+        &format!("for n in $(seq 18); do {PSQL} -c 'SELECT txid_current(), pg_switch_wal()'; done"),
+    )?;
+    warned(platform, ProblemType::EngineWarning, "postgres-slot-holds-wal", "slot feed holds over")
+}
+
+fn blocked_galera(platform: &Platform, spec: &str) -> Result<()> {
+    platform.apply(&format!("{spec}  rows: {{ kind: mariadb }}\n"))?;
+    let fill = "CREATE TABLE large (id INT PRIMARY KEY); INSERT INTO large SELECT seq FROM seq_1_to_20000";
+    shell(platform, "rows", &format!("mariadb app -e '{fill}'"))?;
+    // Each row is expensive until the statement has run for 25 s.
+    let alter = "ALTER TABLE large ADD size INT DEFAULT \
+        (LENGTH(SHA2(REPEAT(id, IF(SYSDATE() < NOW() + INTERVAL 25 SECOND, 2000000, 1)), 512))), ALGORITHM = COPY";
+    let (host, name) = place_of(platform, "rows")?;
+    host.docker(&["exec", "-d", &name, "mariadb", "app", "-e", alter], SOON)?;
+    wait("the statement is named", 2 * REPAIRED, || {
+        let notices = platform.status()?.notices;
+        ensure!(notices.iter().any(|it| it.contains("the ALTER statement of connection")), "{notices:?}");
+        Ok(())
+    })?;
+    platform.wait_healthy("rows", SOON)?;
+    remove(platform, &["rows"])
 }
 
 fn shrunk_cache(platform: &Platform, spec: &str) -> Result<()> {
@@ -237,8 +266,7 @@ fn rollback(platform: &Platform, spec: &str) -> Result<()> {
 fn database_rollback(platform: &Platform, spec: &str) -> Result<()> {
     platform.apply(&spec.replace(", 192.0.2.2]", "]"))?;
     platform.cli.run(&["--yes", "service", "rollback", "db"])?;
-    let shown: Value = platform.cli.json(&["spec", "show"])?;
-    let live = shown["live"].to_string();
+    let live = platform.cli.json::<Value>(&["spec", "show"])?["services"]["db"]["publish"].to_string();
     ensure!(
         live.contains("192.0.2.1") && !live.contains("192.0.2.2"),
         "the removed address is allowed again: {live}"

@@ -35,7 +35,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "an unusable floating address, flushed firewall rules, warnings, less memory than Redis holds, and health before any report",
         tier: Tier::Full,
         hosts: 3,
-        images: &["redis-8", "traefik"],
+        images: &["mariadb-11", "redis-8", "traefik"],
         runs: 1,
         medians: &[],
         act: health::run,

@@ -13,6 +13,7 @@ use muster_model::view::{OperationView, StandbyView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
+use super::volumes::long_freeze;
 use super::{SOON, fresh_standby, place_of, remove, shell};
 use crate::cases;
 use crate::clock::{now_ms, step, wait};
@@ -53,16 +54,18 @@ pub fn run(platform: &Platform) -> Result<Value> {
         settle(platform)
     })?;
     step("10,000 files", || apply(platform, "").and_then(|_| shell(platform, "notes", FILL)))?;
-    let all: [(&str, &dyn Fn() -> Result<Value>); 6] = [
+    let all: [(&str, &dyn Fn() -> Result<Value>); 5] = [
         ("sparse-move", &|| Ok(json!({ "sent_mib": sparse_move(platform)? }))),
         ("lease-warning", &|| lease_warning(platform).map(|()| Value::Null)),
         ("idle", &|| Ok(json!({ "raft_entries": idle(platform)? }))),
         ("drained-standby", &|| drained_standby(platform).map(|()| Value::Null)),
         ("full-disks", &|| full_disks(platform)),
-        ("long-freeze", &|| super::volumes::long_freeze(platform)),
     ];
     let samples = cases::run(&all)?;
-    remove(platform, &["notes"]).map(|()| samples)
+    remove(platform, &["notes"])?;
+    Ok(
+        json!({ "automatic": samples, "long_freeze": step("a long freeze, and maintenance", || long_freeze(platform))? }),
+    )
 }
 
 fn apply(platform: &Platform, more: &str) -> Result<String> {
