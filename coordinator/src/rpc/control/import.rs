@@ -40,10 +40,12 @@ impl Controls {
             serde_json::from_slice(&request.step).map_err(|error| malformed("step", &error))?;
         let state = self.read().await?;
         if step == ImportStep::Status || Self::answered(&state, request.caller.as_ref()).is_some() {
-            self.must_lead()?;
             let images = state.services.values().filter_map(|service| service.spec.image());
             let deployed = images.filter(|image| deployed_app(image).is_some()).map(str::to_owned).collect();
-            return Ok(view(&ImportView { absent: self.absent(&state, deployed).await, ..progress(&state) }));
+            return Ok(view(&ImportView {
+                absent: self.absent(&state, deployed).await?,
+                ..progress(&state)
+            }));
         }
         if !state.services.is_empty() {
             let text = "the platform has services; a snapshot can be imported only into an empty platform";
@@ -86,17 +88,18 @@ impl Controls {
         let state = self.parts.replica.state();
         let needs = simulated::in_place(|| image_review::needs_after(&state, &spec, self.now(&state)));
         checked.images = needs.into_iter().map(|need| need.image).collect();
-        checked.absent = self.absent(&state, pushed).await;
+        checked.absent = self.absent(&state, pushed).await?;
         Ok(checked)
     }
 
-    /// Those of the images that no host has.
-    async fn absent(&self, state: &State, mut images: BTreeSet<String>) -> BTreeSet<String> {
+    /// Those of the images that no host has. Only the leader can ask the agents.
+    async fn absent(&self, state: &State, mut images: BTreeSet<String>) -> Result<BTreeSet<String>, Status> {
         if !images.is_empty() {
+            self.must_lead()?;
             let found = survey(&self.parts, state, images.clone(), SURVEY).await;
             images.retain(|image| found.named(image).is_none());
         }
-        images
+        Ok(images)
     }
 
     /// The spec as it would be applied, with the refusals and warnings of its plan.
