@@ -39,7 +39,7 @@ pub async fn restore(
                 Some(id) => started.push((name, Ok(*id))),
                 None if !held.contains(name) => {}
                 None if undeployed.contains_key(name) => {
-                    started.push((name, Err(import::deploy_first(undeployed).into())))
+                    started.push((name, Err(import::deploy_first(undeployed).into())));
                 }
                 None => started.push((name, start(client, name, data).await)),
             }

@@ -86,7 +86,7 @@ fn busy_disk(_: &Site<'_>, host: &Host) -> Result<()> {
     exec(host, &["dd", "if=/dev/zero", "of=/var/lib/muster/busy", "bs=1M", "count=1", "oflag=direct"])?;
     host.limit_disk(Some(100))?;
     let loaded = exec(host, &["sh", "-c", load]);
-    host.limit_disk(None).and(loaded.map(drop))
+    host.limit_disk(None).and(loaded).map(drop)
 }
 
 /// The agent's last heartbeat reports a short stall, which ends while the agent is stopped.
@@ -94,7 +94,8 @@ fn absent_agent(_: &Site<'_>, host: &Host) -> Result<()> {
     host.stall_disk(true)?;
     seconds(4);
     // A process that waits for the disk exits only after the stall.
-    exec(host, &["pkill", "-KILL", "-f", "muster-agent run"]).and(host.stall_disk(false))?;
+    let killed = exec(host, &["pkill", "-KILL", "-f", "muster-agent run"]);
+    host.stall_disk(false).and(killed)?;
     host.unit_stop("muster-agent")?;
     seconds(15);
     host.unit_start("muster-agent")
