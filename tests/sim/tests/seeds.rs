@@ -52,6 +52,15 @@ fn a_few_seeds_with_rejected_settings_hold_and_a_missing_check_is_caught() {
 }
 
 #[test]
+fn an_undone_takeover_waits_for_a_standby_whose_host_falls_silent() {
+    for seed in [215, 237, 337] {
+        if let Err(failure) = muster_sim::volumes::run(seed, true) {
+            panic!("seed {seed} at {} ms: {}\n{}", failure.at, failure.what, failure.history.join("\n"));
+        }
+    }
+}
+
+#[test]
 fn a_few_fencing_seeds_hold_and_promote() {
     let promoted = |seed| match muster_sim::fencing::run(seed, None) {
         Ok(tally) => tally.fences.promoted,

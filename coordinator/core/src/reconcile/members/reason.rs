@@ -7,7 +7,8 @@ use muster_model::spec::Span;
 use muster_model::view::HealthWord;
 
 muster_model::reasons! {
-    "start-awaits-standby-stop" fn awaiting_standby_stop() => "waiting for its standby to stop";
+    "start-awaits-standby-stop" fn awaiting_standby_stop(host: &str) =>
+        "waiting for its standby on host {host} to stop; if that host is permanently lost, run `muster host remove {host}`";
     "drain-leaving-entry" fn leaving_entry(member: &Slot) => "waiting until the entry point no longer leads to {member}";
     "start-host-down" fn host_down(host: &str) => "host {host} is down";
     "start-awaits-secrets" fn awaiting_secrets() => "waiting for its secrets to be generated";

@@ -84,13 +84,15 @@ fn is_prepared(state: &State, name: &Name, member: &Member, now: Timestamp) -> R
     else {
         return Err(reason::retiring());
     };
+    // After an undone takeover, no lease stops a standby that was started, so a silent host proves nothing.
     let may_run = |row: &Member| {
         row.slot == member.slot
             && matches!(row.phase, Phase::Retiring { lost: false, .. })
-            && state.hosts.get(&row.host).is_some_and(|host| host.is_up())
+            && state.hosts.get(&row.host).is_some_and(|host| host.is_up() || row.started)
     };
-    if member.resumes.is_some() && state.members.of(name).any(|(_, row)| may_run(row)) {
-        return Err(reason::awaiting_standby_stop());
+    if let Some((_, row)) = member.resumes.and_then(|_| state.members.of(name).find(|(_, row)| may_run(row)))
+    {
+        return Err(reason::awaiting_standby_stop(&state.host_name(&row.host)));
     }
     let fallback = start_revision(state, member);
     // The spec of a single server does not say how another one joins it.
