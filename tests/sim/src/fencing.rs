@@ -19,6 +19,8 @@ const OUTAGES: u32 = 3;
 const REPAIR: u64 = 200_000;
 /// The longest wait for a new synchronous standby, in milliseconds.
 const CHANGE: u64 = 10_000;
+/// Agents still report packet loss for up to this many milliseconds after it has ended.
+const LOSS_REPORTED: u64 = 15_000;
 /// Messages arrive in the step in which they are sent, so a release follows the detection by about five seconds.
 const PROMPT: Weather = Weather { delay: 0, ..FAIR };
 
@@ -132,6 +134,8 @@ impl Run {
 
     /// A pause that is shorter than the detection timeout must cause no failover.
     fn short_pause(&mut self) -> Result<(), String> {
+        // Together with the outages of earlier rounds, it would be lasting packet loss.
+        self.world.run(Millis(LOSS_REPORTED))?;
         let (Some((primary, at)), _) = self.roles() else { return Ok(()) };
         let before = self.world.fences.counts.started;
         self.world.hosts[at].paused_until = self.world.now + self.world.rng.between(TICK, self.preset - 1);
@@ -181,7 +185,8 @@ impl Run {
             if self.synchronous {
                 self.stall_both();
             }
-            return self.run_until(until);
+            // A failover for packet loss can follow its end, and must not be attributed to the next round.
+            return self.run_until(until + if fault == 0 { LOSS_REPORTED } else { 0 });
         }
         self.world.run(Millis(until - now - TICK))?;
         let must_move = fault != 0 && self.world.hosts.iter().all(|host| host.fencing);

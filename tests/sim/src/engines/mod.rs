@@ -337,7 +337,7 @@ impl Engines {
                 self.postgres.revoke(moment.hosts, &moment.hosts[at], lease, now)
             }
             (Which::Postgres, TaskKind::Exec { argv }) => {
-                self.postgres.locks.run(moment.hosts, at, task.member, argv, now)
+                self.postgres.exec(moment.hosts, at, task.member, argv, now)
             }
             (Which::S3, TaskKind::OneShot { image: Some(image), apart: true, .. }) => {
                 match image.contains("bad") {

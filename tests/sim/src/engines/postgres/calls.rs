@@ -39,8 +39,14 @@ impl Database {
     }
 
     /// Moves the lock, if the candidate is good.
-    fn switch(&mut self, from: MemberId, to: MemberId, now: u64) -> Result<(), String> {
-        let named = self.mode == Mode::Asynchronous || self.keys.standby == Some(to);
+    fn switch(
+        &mut self,
+        from: MemberId,
+        to: MemberId,
+        made_synchronous: bool,
+        now: u64,
+    ) -> Result<(), String> {
+        let named = made_synchronous || self.mode == Mode::Asynchronous || self.keys.standby == Some(to);
         let good = named && self.processes.get(&to).is_some_and(|p| p.streaming);
         if self.keys.holder != Some(from) || !good || self.locks.full {
             return Err("the candidate does not stream".to_owned());
@@ -183,6 +189,27 @@ impl Database {
         self.keys.initialised.is_none() || self.keys.holder.is_some() && copied
     }
 
+    /// Runs `etcdctl`, or `switchover.py`, which first makes its candidate a synchronous standby.
+    pub fn exec(
+        &mut self,
+        hosts: &[FakeHost],
+        at: usize,
+        member: MemberId,
+        argv: &[String],
+        now: u64,
+    ) -> Said {
+        let plan: Value = argv.last().and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
+        let Some(request) = plan["request"].as_str() else {
+            return self.locks.run(hosts, at, member, argv, now);
+        };
+        let body: Value = serde_json::from_str(request).map_err(|error| error.to_string())?;
+        let (from, to) = named(&body, "leader").zip(named(&body, "candidate")).ok_or("no candidate")?;
+        let position =
+            |id: MemberId| hosts.iter().find_map(|host| host.volumes.get(&id)).map(|it| it.position);
+        let has_caught_up = position(to) >= position(self.keys.standby.unwrap_or(from));
+        self.switch(from, to, plan["standbys"].is_u64() && has_caught_up, now).map(|()| String::new())
+    }
+
     /// A task: a call to etcd, or a switchover by Patroni.
     pub fn task(
         &mut self,
@@ -208,12 +235,8 @@ impl Database {
             return TaskOutcome::Done { answer: answer.to_string() };
         }
         let body: Value = serde_json::from_str(ask.body.as_deref().unwrap_or("{}")).unwrap_or_default();
-        let member = |key: &str| {
-            let number = body[key].as_str()?.rsplit_once('-')?.1.parse().ok()?;
-            Some(MemberId(number))
-        };
-        let done = match (member("leader"), member("candidate")) {
-            (Some(from), Some(to)) => self.switch(from, to, now),
+        let done = match (named(&body, "leader"), named(&body, "candidate")) {
+            (Some(from), Some(to)) => self.switch(from, to, false, now),
             (None, Some(to)) if ask.path == "/failover" => self.fail_over(hosts, at, to, now),
             _ => return TaskOutcome::Failed { why: "no candidate".to_owned() },
         };
@@ -279,4 +302,9 @@ impl Database {
     pub fn protected(&self) -> Vec<MemberId> {
         self.keys.holder.into_iter().chain(self.keys.standby).collect()
     }
+}
+
+/// The member that a field of a request to Patroni names.
+fn named(body: &Value, key: &str) -> Option<MemberId> {
+    body[key].as_str()?.rsplit_once('-')?.1.parse().ok().map(MemberId)
 }
