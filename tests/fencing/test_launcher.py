@@ -62,6 +62,19 @@ class Extended(Cluster):
         slots = self.standby.sql("SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'")
         self.assertEqual(slots, "" if self.is_extended else "reports")
 
+    def test_a_restart_in_which_a_thread_gets_the_pid_of_the_server(self) -> None:
+        # The start time 0 matches any process, as a real one does if the container restarts within 3 s.
+        thread = "$(ls /proc/$(grep -la 'patroni[.]yml' /proc/[0-9]*/cmdline | cut -d/ -f3 | sort -n | tail -1)/task | sort -n | sed -n 8p)"
+        docker("exec", self.standby.container, "sh", "-c", f'sed -i "1s/.*/{thread}/; 3s/.*/0/" /data/pgdata/postmaster.pid')
+        docker("kill", self.standby.container)
+        docker("start", self.standby.container)
+
+        def starts() -> int:
+            # From the log, because `docker exec` would take PIDs.
+            return self.standby.logs().count("ready to accept read-only connections")
+        wait("its decision", lambda: self.standby.logs().count("connection problems") > 10 or starts() > 1, 60)
+        self.assertEqual(starts(), 1 + self.is_extended)
+
     def test_a_rewind_after_repeated_failovers(self) -> None:
         # With the switches, pg_wal has `wal_keep_size`, and the last checkpoint is some segments before the divergence.
         switch = ("SELECT pg_current_xact_id()", "SELECT pg_switch_wal()")

@@ -51,5 +51,7 @@ class Unmodified(Asynchronous):
     is_extended = False
 
     def test_the_last_commit_is_lost(self) -> None:
+        # After a restart within 3 s of the server's start, it can take one of its threads for the server.
+        time.sleep(4)
         self.start_replica_alone()
         self.assertEqual((self.standby.is_primary(), self.standby.rows()), (True, set()))
