@@ -150,6 +150,15 @@ fn old_transaction(platform: &Platform) -> Result<()> {
 }
 
 fn idle_slot(platform: &Platform) -> Result<()> {
+    // The creation of a logical slot waits for open transactions, such as that of the previous case.
+    wait("the slot", SOON, || {
+        let query = "SELECT slot_name FROM pg_replication_slots WHERE confirmed_flush_lsn IS NOT NULL";
+        ensure!(
+            shell(platform, "db", &format!("{PSQL} -c '{query}'"))?.contains("feed"),
+            "it does not exist"
+        );
+        Ok(())
+    })?;
     shell(
         platform,
         "db",
