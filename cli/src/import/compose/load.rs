@@ -8,12 +8,11 @@ use std::sync::Arc;
 use super::input::{self, Budget, Unreadable};
 use super::interpolate::{Interpolation, Variables};
 use super::node::{Node, Value};
+use super::select::{self, PROFILES, PROJECT_NAME};
 use super::{Project, dotenv, is_enabled, merge, scalars, yaml};
 use crate::import::Options;
 use crate::import::report::{Error, Origin, Report, Source};
 
-const DEFAULT_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
-const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 const FILE_HELP: &str = "name a Compose file, or the directory that contains it";
 const SERVICES_MAX: usize = 200;
 /// Files that are read, counting each use of one.
@@ -30,20 +29,25 @@ pub fn load(options: &Options, report: &mut Report) -> Result<Project, Error> {
         named: BTreeMap::new(),
         profiles: Vec::new(),
     };
-    let mut files = Vec::new();
-    for path in &options.files {
-        let found = if path.is_dir() { find_in(path)? } else { vec![path.clone()] };
-        files.extend(found.iter().map(|path| path.strip_prefix(".").unwrap_or(path).to_owned()));
-    }
+    let env_files = select::env_files(options)?;
+    let mut read = |outer: &Variables, directory: Option<&Path>| match env_files.as_ref().zip(directory) {
+        Some((files, directory)) => loader.variables(outer, files, directory),
+        None => Ok(outer.clone()),
+    };
+    // The working directory's `.env` can select files elsewhere, and takes precedence over the `.env` beside those.
+    let working = select::working_directory(options);
+    let early = read(&options.environment, working.as_deref())?;
+    let files = select::files(options, &early)?;
     let directory = files.first().and_then(|first| first.parent()).map(Path::to_owned).unwrap_or_default();
-    let mut variables = loader.variables(&options.environment, &options.env_files, &directory)?;
+    let mut variables = read(&early, (working.as_ref() != Some(&directory)).then_some(&directory))?;
+    select::report_unapplied(options, &early, &variables, loader.report);
     let written = loader.read_named(&files, &variables)?;
     let name = variables.get(PROJECT_NAME).filter(|name| !name.is_empty()).cloned().or(written);
     let name = name.unwrap_or_else(|| name_of(&directory));
     let normalized =
         name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric() && !"_-".contains(c), "");
     variables.insert(PROJECT_NAME.to_owned(), normalized.trim_start_matches(['_', '-']).to_owned());
-    loader.profiles = match variables.get("COMPOSE_PROFILES") {
+    loader.profiles = match variables.get(PROFILES) {
         Some(list) if options.profiles.is_empty() => {
             list.split(',').map(|name| name.trim().to_owned()).collect()
         }
@@ -72,24 +76,6 @@ pub fn load(options: &Options, report: &mut Report) -> Result<Project, Error> {
 fn name_of(directory: &Path) -> String {
     let absolute = directory.join(".").canonicalize().unwrap_or_default();
     absolute.file_name().unwrap_or_default().to_string_lossy().into_owned()
-}
-
-/// The Compose file of a directory, and its override file. A single YAML file counts whatever its name.
-fn find_in(directory: &Path) -> Result<Vec<PathBuf>, Error> {
-    if let Some(name) = DEFAULT_NAMES.into_iter().find(|name| directory.join(name).is_file()) {
-        let stem = name.split('.').next().unwrap_or(name);
-        let overrides = ["yaml", "yml"].map(|ending| directory.join(format!("{stem}.override.{ending}")));
-        let found = overrides.into_iter().find(|path| path.is_file());
-        return Ok(std::iter::once(directory.join(name)).chain(found).collect());
-    }
-    let paths = directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-    let is_yaml = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "yml" || ending == "yaml");
-    let found: Vec<PathBuf> = paths.filter(is_yaml).take(2).collect();
-    if found.len() == 1 {
-        return Ok(found);
-    }
-    let message = format!("the directory has none of {}", DEFAULT_NAMES.join(", "));
-    Err(Origin::named(directory.display().to_string()).error(message, "name the Compose file itself"))
 }
 
 struct Loader<'a> {

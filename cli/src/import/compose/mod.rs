@@ -7,6 +7,7 @@ mod load;
 mod merge;
 pub mod node;
 mod scalars;
+mod select;
 pub mod syntax;
 pub mod yaml;
 

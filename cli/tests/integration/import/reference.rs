@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::support::{import_in, in_project};
+use super::support::{Import, import_in, in_project};
 
 const PACKAGE: &str = "docker-compose=5.5.1";
 
@@ -62,15 +62,16 @@ fn pairs(list: &Value, keys: [&str; 2]) -> BTreeSet<[String; 2]> {
     list.as_array().into_iter().flatten().map(|item| keys.map(|key| text(&item[key]))).collect()
 }
 
-fn compare(directory: &Path, options: &str) {
+fn compare(directory: &Path, variables: &str, options: &str) -> Import {
     let mut command = Command::new(compose());
-    command.env_clear().env("HOME", directory).env("PASSED", "shell").current_dir(directory);
+    command.env_clear().env("HOME", directory).current_dir(directory);
+    command.envs(variables.split(' ').filter_map(|word| word.split_once('=')));
     let output =
         command.args(options.split_whitespace()).args(["config", "--format", "json"]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let config: Value =
         serde_json::from_str(&String::from_utf8_lossy(&output.stdout).replace("$$", "$")).unwrap();
-    let done = import_in(directory, format!("PASSED=shell . {options}").trim_end());
+    let done = import_in(directory, format!("{variables} . {options}").trim_end());
     let services = config["services"].as_object().unwrap();
     assert_eq!(done.spec["services"].as_object().unwrap().len(), services.len());
     for (name, expected) in services {
@@ -88,6 +89,7 @@ fn compare(directory: &Path, options: &str) {
             pairs(&expected["volumes"], ["source", "target"])
         );
     }
+    done
 }
 
 #[test]
@@ -117,6 +119,46 @@ fn the_project_is_the_one_that_compose_reads() {
             ("jobs/compose.yaml", &jobs),
             ("jobs/.env", b"OWN=7\n"),
         ];
-        in_project(&files, |directory| compare(directory, options));
+        in_project(&files, |directory| compare(directory, "PASSED=shell", options));
+    }
+}
+
+#[test]
+fn the_files_and_variables_are_those_that_compose_selects() {
+    let file = |name: &str| {
+        format!(
+            "services:\n  web:\n    image: web\n    environment: {{ {name}: '${{A:-no}} ${{B:-no}} $COMPOSE_PROJECT_NAME' }}\n"
+        )
+    };
+    let [main, first, second, live, nested] = ["MAIN", "FIRST", "SECOND", "LIVE", "NESTED"].map(file);
+    // The working directory, `.env`, the shell's variable, the options, and the variable that is reported as not applied.
+    for (directory, dotenv, shell, options, reported) in [
+        ("", "COMPOSE_FILE=docker-compose.yml:live.yaml", "X=1", "", None),
+        ("", "COMPOSE_FILE=live.yaml;docker-compose.yml\nCOMPOSE_PATH_SEPARATOR=;", "X=1", "", None),
+        ("", "COMPOSE_FILE=live.yaml", "COMPOSE_FILE=docker-compose.yml", "", None),
+        ("", "COMPOSE_FILE=deploy/stack.yaml\nA=outer", "X=1", "", None),
+        ("", "A=default", "X=1", "--env-file one.env", None),
+        ("", "A=default", "COMPOSE_ENV_FILES=one.env,deploy/.env", "", None),
+        ("", "A=default", "COMPOSE_ENV_FILES=deploy/.env", "--env-file one.env", Some("COMPOSE_ENV_FILES")),
+        ("", "A=default\nCOMPOSE_ENV_FILES=one.env", "X=1", "", Some("COMPOSE_ENV_FILES")),
+        ("", "A=default\nCOMPOSE_FILE=live.yaml", "COMPOSE_DISABLE_ENV_FILE=1", "", None),
+        ("", "COMPOSE_PARALLEL_LIMIT=2", "X=1", "", Some("COMPOSE_PARALLEL_LIMIT")),
+        ("src", "A=outer\nB=outer", "X=1", "", None),
+    ] {
+        let files = [
+            ("docker-compose.yml", main.as_str()),
+            ("compose.override.yml", &first),
+            ("docker-compose.override.yml", &second),
+            ("live.yaml", &live),
+            (".env", dotenv),
+            ("one.env", "A=one\nCOMPOSE_FILE=live.yaml"),
+            ("deploy/stack.yaml", &nested),
+            ("deploy/.env", "A=inner\nB=inner"),
+            ("src/.env", "A=src"),
+        ];
+        println!("{directory}: {dotenv:?} {shell} {options}");
+        let printed = in_project(&files, |root| compare(&root.join(directory), shell, options)).printed;
+        assert_eq!(printed.contains("the variable is not applied"), reported.is_some(), "{printed}");
+        assert!(printed.contains(reported.unwrap_or_default()), "{printed}");
     }
 }
