@@ -1,5 +1,7 @@
 """Platform snapshots: saving, the guard against other platforms, re-keying, retention, and reading them for a recovery."""
+import hashlib
 import json
+import os
 
 from lab import (
     BUCKET,
@@ -19,6 +21,7 @@ HOUR = 3_600_000
 SECRETS = {
     "_secret/token": b"\x00\xffnot text\n",
     "muster-backup/key-notes": b"key-of-notes",
+    "muster-backup/key-muster-backup": b"key-of-images",
     "edge/certificate-" + "long." * 60: b"a name that is too long for a file",
     "../outside": b"a name that is a path",
 }
@@ -92,6 +95,29 @@ class Snapshots(Lab):
         self.assertTrue(self.objects("services/notes"))
         self.assertEqual(self.command("expire", service="notes", lineage=LINEAGE), {})
         self.assertEqual(self.objects("services/"), [])
+
+    def test_images_share_their_layers_and_expire_with_their_snapshots(self):
+        self.member = self.platform(secrets={"keys/muster-backup": "key-of-images"})
+        base = os.urandom(20 << 20).hex()
+
+        def save_image(name, sent=None, size=None):
+            archive = base + name
+            digest = hashlib.sha256(archive.encode()).hexdigest()
+            return self.member.command("save-image", name, f"web:{name}", digest, str(size or len(archive)), text=sent or archive)
+
+        def find():
+            return self.member.command("find-images", text=json.dumps(["one", "two", "three", "cut", "short"]))
+
+        for name, hours in (("one", 50), ("two", 40), ("three", 30)):
+            self.assertEqual(save_image(name), {})
+            self.save(at=now_ms() - hours * HOUR, images=[name])
+        self.assertLess(json.loads(self.rclone("size", "--json", "repository:images"))["bytes"], 36 << 20)
+        self.assert_fails(save_image("cut", sent="x"), "image-incomplete")
+        save_image("short", size=1 << 30)
+        self.assertEqual(set(find()), {"one", "two", "three"})
+        self.save(images=["one", "cut"])
+        self.assertEqual((set(find()), self.recover()["images"]), ({"one", "three"}, ["one"]))
+        self.assertTrue(self.member.exec("muster-backup", "dump-image", find()["one"]["snapshot"]) == base + "one")
 
     def test_wrong_credentials_change_nothing(self):
         self.save()

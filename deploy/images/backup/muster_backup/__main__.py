@@ -10,9 +10,9 @@ from .errors import Failure, as_failure
 
 def run_command(name: str, arguments: list[str]) -> object:
     # Only the platform's container needs these modules.
-    from . import inventory, platform
+    from . import images, inventory, platform
 
-    commands = {**inventory.COMMANDS, **platform.COMMANDS}
+    commands = {**images.COMMANDS, **inventory.COMMANDS, **platform.COMMANDS}
     if name not in commands:
         raise Failure("unknown-command", f"muster-backup has no command `{name}`", f"its commands are {', '.join(commands)}")
     return commands[name](Config.read(), arguments)

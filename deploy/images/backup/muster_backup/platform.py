@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from . import images
 from .access import check_access
 from .config import Config, Json, Location, Repository
 from .errors import Failure
@@ -30,11 +31,14 @@ class Snapshot:
     platform: str
     ancestors: frozenset[str]
     at: int
+    images: frozenset[str]
 
     @classmethod
     def of(cls, raw: Json) -> "Snapshot":
-        ancestors = frozenset(tag.partition("=")[2] for tag in raw.get("tags") or () if tag.startswith("ancestor="))
-        return cls(raw["short_id"], tag_value(raw, "platform") or "", ancestors, int(tag_value(raw, "at") or 0))
+        def values(name: str) -> frozenset[str]:
+            return frozenset(tag.partition("=")[2] for tag in raw.get("tags") or () if tag.startswith(f"{name}="))
+
+        return cls(raw["short_id"], tag_value(raw, "platform") or "", values("ancestor"), int(tag_value(raw, "at") or 0), values("image"))
 
 
 def snapshots(restic: Restic) -> list[Snapshot]:
@@ -153,7 +157,7 @@ def owned_snapshots(restic: Restic, request: Json) -> list[Snapshot]:
 def save(config: Config, _arguments: list[str]) -> Json:
     """Stores a snapshot, and deletes those that are no longer needed."""
     request = read_request(config)
-    export = request["snapshot"]
+    export, needed = request["snapshot"], set(request.get("images", ()))
     with open("/tmp/platform.lock", "w") as lock, opened(config.repository, request["access"]["passphrase"]) as restic:
         # The command of a former leader may still be running.
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -164,12 +168,16 @@ def save(config: Config, _arguments: list[str]) -> Json:
         with tempfile.TemporaryDirectory(dir="/tmp") as folder:
             write_files(export, Path(folder))
             tags = {"platform": request["platform"], "at": str(export["at"])}
-            summary = restic.backup("muster", tags, *(f"--tag=ancestor={one}" for one in ancestors), "--force", ".", cwd=folder)
+            repeated = [*(f"--tag=ancestor={one}" for one in ancestors), *(f"--tag=image={one}" for one in needed)]
+            summary = restic.backup("muster", tags, *repeated, "--force", ".", cwd=folder)
         # The newest of the old snapshots describes the start of the retention period.
         old = [one.id for one in found if one.at < export["at"] - request["keep_hours"] * 3_600_000]
         # The snapshot is saved in any case, and the next one repeats this.
         with contextlib.suppress(Failure):
             restic.forget(old[:-1])
+            needed = needed.union(*(one.images for one in found if one.id not in old[:-1]))
+            if any(one.images - needed for one in found):
+                images.expire(config, needed)
     return {"id": summary["snapshot_id"][:8]}
 
 

@@ -8,7 +8,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from . import inventory, platform
+from . import images, inventory, platform
 from .access import check_access
 from .config import MUSTER, Config, Json, Repository, format_time
 from .errors import Failure, as_failure
@@ -62,6 +62,14 @@ def recovery_point(config: Config, service: str, at: int | None) -> Json:
     return {"found": {"source": point["source"], "time": point["instant"] or point["archived_to"]}}
 
 
+def saved_images(config: Config, snapshot: platform.Snapshot) -> list[str]:
+    try:
+        return sorted(images.stored(config, snapshot.images))
+    except Failure:
+        # The data must come back in any case. The new platform tries again, and reports the cause.
+        return sorted(snapshot.images)
+
+
 def read(request: Json) -> Json:
     config, at = configure(request["access"]), request.get("at")
     check_access(config.repository)
@@ -86,6 +94,7 @@ def read(request: Json) -> Json:
         "snapshot": chosen.id,
         "ancestors": sorted({one.platform for one in found}.union(*(one.ancestors for one in found))),
         "export": export,
+        "images": saved_images(config, chosen),
         "points": {service: recovery_point(config, service, at) for service in export["methods"]},
     }
 
