@@ -64,12 +64,12 @@ pub fn open(what: &str) -> Result<File> {
     if what.starts_with('-') {
         return Err(Failure::new(Exit::Usage, format!("`{what}` is neither a file nor an image")).into());
     }
-    save(what)
+    save(what, None)
 }
 
-fn save(name: &str) -> Result<File> {
+fn save(name: &str, option: Option<&str>) -> Result<File> {
     let mut docker = Command::new("docker");
-    docker.args(["save", name]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    docker.arg("save").args(option).arg(name).stdout(Stdio::piped()).stderr(Stdio::piped());
     let hint =
         "pass a file written by `docker save`, or an image that `docker image ls` lists on this machine";
     let no_docker = |error: io::Error| {
@@ -117,7 +117,7 @@ impl Archive {
     /// # Errors
     /// `docker save` fails.
     pub fn saved(name: &str) -> Result<Self> {
-        Self::of_file(save(name)?).with_context(|| format!("docker save {name}"))
+        Self::of_file(save(name, None)?).with_context(|| format!("docker save {name}"))
     }
 
     /// Reads and hashes an archive.

@@ -60,7 +60,7 @@ impl Contents {
     }
 
     /// Absent if the image was removed meanwhile, or has no content for this host.
-    async fn describe(&self, id: &str) -> Result<Option<LocalImage>, EngineError> {
+    pub(crate) async fn describe(&self, id: &str) -> Result<Option<LocalImage>, EngineError> {
         if let Some(known) = self.known().get(id).cloned() {
             return Ok(Some(known));
         }

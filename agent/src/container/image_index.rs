@@ -71,6 +71,10 @@ struct Unused<'a> {
 }
 
 impl Unused<'_> {
+    fn awaits_first_use(&self, now: Timestamp) -> bool {
+        self.pushed == Some(self.last) && now.since(self.last) < AWAITED
+    }
+
     /// `is_spare`: it is among the [`SPARE`] newest of a repository.
     fn is_due(&self, is_spare: bool, retention: Retention, now: Timestamp) -> bool {
         if retention.operating && self.names.iter().any(|name| name.own_name().is_some()) {
@@ -80,7 +84,7 @@ impl Unused<'_> {
         // No registry can return a deployed image for a rollback.
         let is_expired = age >= retention.grace && !(is_deployed && is_spare);
         // The builds of one service supersede each other; the tags of another repository may be applied together.
-        let is_awaited = self.pushed == Some(self.last) && age < AWAITED && (is_spare || !is_deployed);
+        let is_awaited = self.awaits_first_use(now) && (is_spare || !is_deployed);
         is_expired || (retention.pressure || !is_spare) && age >= SETTLED && !is_awaited
     }
 }
@@ -218,9 +222,10 @@ impl ImageIndex {
         unused.retain(|one| {
             let mut is_spare = false;
             for repository in one.names.iter().map(Reference::repository).collect::<BTreeSet<_>>() {
+                let is_orphaned = !one.awaits_first_use(now) && self.is_of_removed_app(&repository);
                 let count = counts.entry(repository).or_default();
                 *count += 1;
-                is_spare |= *count <= SPARE;
+                is_spare |= *count <= SPARE && !is_orphaned;
             }
             one.is_due(is_spare, retention, now)
         });
@@ -230,6 +235,12 @@ impl ImageIndex {
             bytes: image.bytes,
         };
         unused.iter().rev().map(|one| idle(one.image)).collect()
+    }
+
+    /// Whether this is the repository of an app's deploys, and the platform needs none of them.
+    fn is_of_removed_app(&self, repository: &str) -> bool {
+        Reference::parse(repository).is_deployed()
+            && self.wanted.iter().all(|name| Reference::parse(name).repository() != repository)
     }
 
     /// Absent if the image is needed, or has a tag that is not ours.

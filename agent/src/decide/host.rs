@@ -180,10 +180,8 @@ impl Host {
         self.busy.remove(&step.member);
         let run_changed = match (&step.kind, &outcome) {
             (StepKind::Start, Outcome::Failed(why)) => self.start_refused(step.member, why),
-            (StepKind::Create { .. }, Outcome::Failed(Refusal::Setup { .. })) => {
-                if let Some(hash) = self.member(step.member).map(|it| it.container_hash().to_owned()) {
-                    self.memory.entry(step.member).or_default().definition_failed(hash);
-                }
+            (StepKind::Create { .. }, Outcome::Failed(why)) => {
+                self.count_failure(step.member, why, matches!(why, Refusal::Setup { .. }));
                 false
             }
             _ => false,
@@ -229,6 +227,17 @@ impl Host {
         run_changed
     }
 
+    /// Counts an attempt against the container's definition if that is the known cause, or if Docker rejected it. The latter
+    /// does not count for a database, whose recovery would take it for a crash of the server.
+    fn count_failure(&mut self, id: MemberId, why: &Refusal, is_definition: bool) {
+        let counts = |member: &&MemberPlan| {
+            is_definition || matches!(why, Refusal::Engine { .. }) && member.rendered.system_id.is_none()
+        };
+        if let Some(hash) = self.member(id).filter(counts).map(|it| it.container_hash().to_owned()) {
+            self.memory.entry(id).or_default().definition_failed(hash);
+        }
+    }
+
     /// Records the start of a member that runs once. True = the ledger changed.
     fn begin_run(&mut self, id: MemberId) -> bool {
         let Some(member) = self.member(id).filter(|member| member.rendered.options.run_once) else {
@@ -247,11 +256,8 @@ impl Host {
             Some((member.container_hash().to_owned(), hints::of_start_error(message, root)?))
         });
         let cause = hint.as_ref().map(|(_, hint)| hint.cause);
-        let memory = self.memory.entry(id).or_default();
-        if let Some((hash, _)) = &hint {
-            memory.definition_failed(hash.clone());
-        }
-        memory.hint = hint;
+        self.count_failure(id, why, hint.is_some());
+        self.memory.entry(id).or_default().hint = hint;
         let Some(run) = self.ledger.runs.remove(&id) else { return false };
         self.ledger.runs.extend(run.refused(cause).map(|run| (id, run)));
         true
@@ -470,8 +476,9 @@ mod tests {
         for (kind, why, restarts) in [
             (StepKind::Start, engine(r#"exec: "/app": no such file or directory"#), 3),
             (create.clone(), Refusal::Setup { problem: "no such user".to_owned() }, 3),
-            (StepKind::Start, engine("timeout"), 0),
-            (create, engine("timeout"), 0),
+            (StepKind::Start, engine("cannot mount a volume over a file"), 3),
+            (create.clone(), engine("no command specified"), 3),
+            (create, Refusal::DiskFull, 0),
         ] {
             let (mut state, _) = started(|_| {});
             state.memory.entry(M).or_default().restarts = 7;

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use muster_model::image::layers::{Descriptor, Manifest, content_id};
+use muster_model::image::pin::Content;
 use muster_model::image::query::LocalImage;
+use muster_model::spec::deployed_app;
 use muster_proto::agents::ImageOffer;
 use muster_runtime::state_dir::create_private_dir;
 use serde_json::Value;
@@ -29,12 +31,21 @@ pub(super) async fn count(
     contents: &Contents,
     fingerprint: &str,
     layers: &[String],
+    apps: &[String],
 ) -> Result<usize, EngineError> {
     let (images, store) = tokio::try_join!(contents.all(), contents.docker.store())?;
+    let images = readable(&images, apps);
     if images.iter().any(|(_, content)| content.fingerprint == fingerprint) {
         return Ok(layers.len());
     }
     Ok(reusable(contents, &store, &images, layers).await.len())
+}
+
+/// The images that a deployer of these apps may take layers from, or all if there are no apps. Knowing a layer's digest must not
+/// give access to its content.
+fn readable(images: &Images, apps: &[String]) -> Vec<(EngineImage, LocalImage)> {
+    let is_own = |tag: &String| deployed_app(tag).is_some_and(|app| apps.contains(&app.to_string()));
+    images.iter().filter(|(image, _)| apps.is_empty() || image.tags.iter().any(is_own)).cloned().collect()
 }
 
 /// The longest prefix of `wanted` that an image here starts with.
@@ -110,19 +121,27 @@ pub(super) async fn is_present(contents: &Contents, offer: &ImageOffer) -> bool 
     true
 }
 
-/// Verifies and loads a layered archive, and gives its image the offered names and no others.
+/// Verifies and loads a layered archive, and gives its image the offered names. A deployed one also gets its local tag, which is
+/// returned: tagging it later would cost the rollout two more listings of all images.
 pub(super) async fn load(
     contents: &Contents,
     store: &ImageStore,
     offer: &ImageOffer,
     archive: &Path,
-) -> Result<(), FetchError> {
+) -> Result<Vec<String>, FetchError> {
     let loaded = async {
-        let id = content(contents, store, offer, archive).await?;
-        for name in &offer.names {
+        let config = block_in_place(|| Configuration::read(archive))?;
+        let id = content(contents, store, offer, archive, &config).await?;
+        let pin = Content::Local {
+            fingerprint: config.content.fingerprint(),
+            architecture: config.content.architecture,
+        };
+        let deployed = offer.names.iter().filter(|name| deployed_app(name).is_some());
+        let local_tags = Vec::from_iter(deployed.filter_map(|name| pin.local_tag(name)));
+        for name in offer.names.iter().chain(&local_tags) {
             contents.docker.tag_image(&id, name).await?;
         }
-        Ok(())
+        Ok(local_tags)
     };
     Box::pin(loaded).await.map_err(|error: anyhow::Error| match error.downcast_ref() {
         Some(EngineError::NotAnswering(_)) => FetchError::Interrupted(format!("{error:#}")),
@@ -136,8 +155,8 @@ async fn content(
     store: &ImageStore,
     offer: &ImageOffer,
     archive: &Path,
+    config: &Configuration,
 ) -> Result<String> {
-    let config = block_in_place(|| Configuration::read(archive))?;
     let fingerprint = config.content.fingerprint();
     ensure!(offer.ids.contains(&fingerprint), "the archive does not contain the declared image");
     // Plans can refer to an image by this label, so it is a name.
@@ -147,10 +166,11 @@ async fn content(
     );
     let images = contents.all().await?;
     remove_unused_manifests(contents, &images);
-    if let Some((image, _)) = images.iter().find(|(_, content)| content.fingerprint == fingerprint) {
+    let sources = readable(&images, &offer.apps);
+    if let Some((image, _)) = sources.iter().find(|(_, content)| content.fingerprint == fingerprint) {
         return Ok(image.id.clone());
     }
-    let held = reusable(contents, store, &images, &config.content.layers).await;
+    let held = reusable(contents, store, &sources, &config.content.layers).await;
     let spool = contents.spool();
     let draft = spool.draft()?;
     let ids = block_in_place(|| config.repack(archive, held, draft.as_file(), &|more| spool.room(more)))?;
@@ -159,8 +179,11 @@ async fn content(
     let id = if store.keeps_layers { ids.containerd } else { ids.classic };
     let loaded = async {
         contents.docker.load(draft.path()).await?;
-        let found = contents.docker.describe_image(&id).await?;
-        ensure!(found.fingerprint == fingerprint, "it reports other content than the archive declares");
+        let found = contents.describe(&id).await?;
+        ensure!(
+            found.is_some_and(|it| it.fingerprint == fingerprint),
+            "it reports other content than the archive declares"
+        );
         Ok(())
     };
     let loaded = loaded.await;

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use muster_model::image::PushState;
+use muster_model::image::pin::tag_digits;
 use muster_model::observed::Condition;
 use muster_model::plan::HostPlan;
 use muster_model::time::Millis;
@@ -68,7 +70,7 @@ pub async fn run(keeper: ImageManager, group: TaskGroup) -> Result<(), Infallibl
                 // A small archive follows its first offer at once, and should not wait for a check of all images.
                 due = due.min(Instant::now() + Duration::from_secs(u64::from(!offer.ready)));
             }
-            if Instant::now() >= due {
+            if Instant::now() >= due || keeper.shared.images.removed.swap(false, Ordering::Relaxed) {
                 due = Instant::now() + period;
                 match keeper.look(&mut book).await {
                     Ok(removed) if !removed.is_empty() => {
@@ -163,7 +165,10 @@ impl ImageManager {
         line.say(&offer.sha256, PushState::Loading, "").await.ok();
         let taken = match &offer.build {
             Some(build) => super::build::run(&self.contents.docker, &archive, (offer, build), line).await,
-            None if offer.layered => layers::load(&self.contents, &store, offer, &archive).await,
+            None if offer.layered => {
+                let loaded = layers::load(&self.contents, &store, offer, &archive).await;
+                loaded.map(|local_tags| book.copied(&local_tags, self.shared.clock.now()))
+            }
             None => {
                 let loaded = self.load(offer, &archive, &store.directory).await;
                 loaded.map(|()| layers::keep_manifests(&self.contents, &store, &archive))
@@ -257,7 +262,12 @@ impl ImageManager {
         if book.changed_since(&before) {
             self.store(book);
         }
-        if self.shared.images.hold(book.held(&images)) {
+        let has_changed = self.contents.all().await.is_ok_and(|all| {
+            let digits = BTreeSet::from_iter(all.iter().map(|(_, content)| tag_digits(&content.fingerprint)));
+            let digits = Vec::from_iter(digits);
+            self.shared.state().facts.fingerprints.replace(digits.clone()) != Some(digits)
+        });
+        if self.shared.images.hold(book.held(&images)) || has_changed {
             self.shared.changed.notify_one();
         }
         Ok(removed)

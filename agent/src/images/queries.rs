@@ -68,8 +68,8 @@ impl Queries {
                     contents.inventory(&self.shared.acting_platform(), &names).await.map_err(text)?;
                 json(&Inventory { stalled: self.shared.images.stalled(), ..inventory })
             }
-            ImageQuery::Layers { fingerprint, layers } => {
-                json(&super::layers::count(contents, &fingerprint, &layers).await.map_err(text)?)
+            ImageQuery::Layers { fingerprint, layers, apps } => {
+                json(&super::layers::count(contents, &fingerprint, &layers, &apps).await.map_err(text)?)
             }
             ImageQuery::FreeMemory => json(&super::build::available_mib()?),
             ImageQuery::Resolve { repository, tag, login } => {

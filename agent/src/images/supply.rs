@@ -12,6 +12,7 @@ use futures::stream::FuturesUnordered;
 use muster_model::image::pin::{
     Content, ImageProblem, PlannedImage, ProblemCode, PullSource, RegistryLogin, native_architecture,
 };
+use muster_model::image::supply_command;
 use muster_runtime::tasks::TaskGroup;
 use tokio::time::Instant;
 
@@ -108,8 +109,10 @@ async fn tag_present(shared: &Shared, contents: &Contents) -> BTreeMap<String, P
                 report(
                     shared,
                     &tag,
-                    "waiting for a copy from another host; if none has it, use `muster image push`"
-                        .to_owned(),
+                    format!(
+                        "waiting for a copy from another host; if none has it, run `{}`",
+                        supply_command(&planned.image)
+                    ),
                 );
             }
             (None, _) => {}

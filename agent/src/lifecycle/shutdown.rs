@@ -62,7 +62,7 @@ async fn stop(container: &ContainerStatus, plan: &HostPlan, docker: &dyn Contain
         || StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: UNPLANNED_TIMEOUT_MS },
         |member| member.rendered.stop.clone(),
     );
-    let result = docker.stop(&container.id, &spec).await;
+    let result = docker.stop(&container.id, Some(&spec)).await;
     match &result {
         Ok(()) => tracing::info!(slot = %container.slot, "member stopped for shutdown"),
         Err(error) => tracing::error!(slot = %container.slot, %error, "cannot stop member"),

@@ -129,7 +129,7 @@ async fn examine(
     let runtime = Arc::clone(&shared.runtime);
     group.spawn("restart", OnError::Log, async move {
         match stop {
-            Some(stop) => runtime.stop(&container.id, &stop).await,
+            Some(stop) => runtime.stop(&container.id, Some(&stop)).await,
             None => runtime.signal(&container.id, "SIGKILL").await,
         }
     });

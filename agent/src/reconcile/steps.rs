@@ -78,9 +78,8 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, StepError> {
                 return Ok(Outcome::Guarded(guard));
             }
             tracing::info!(member = %step.member, why, "stopping");
-            // A member that has left the plan gets the default signal and timeout.
-            let stop = planned().map(|(_, member)| member.rendered.stop).unwrap_or_else(|_| default_stop());
-            runtime.stop(container, &stop).await?;
+            let stop = planned().ok().map(|(_, member)| member.rendered.stop);
+            runtime.stop(container, stop.as_ref()).await?;
         }
         StepKind::Remove => {
             crate::telemetry::logs::keep_last_lines(shared, container).await;
@@ -192,8 +191,4 @@ async fn set_reject_rule(shared: &Shared, member: &MemberPlan, gone: bool) {
     if let Err(error) = done {
         tracing::warn!(member = %member.member, %error, gone, "cannot update the reject rule for a stopped member");
     }
-}
-
-fn default_stop() -> muster_model::plan::StopSpec {
-    muster_model::plan::StopSpec { signal: "SIGTERM".to_owned(), timeout_ms: 30_000 }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -270,6 +271,10 @@ fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTr
             state.gates.disk_full,
         )
     };
+    if !shared.state().gates.images.is_subset(&images) {
+        shared.images.removed.store(true, Ordering::Relaxed);
+        shared.images.bell.notify_one();
+    }
     let mut tags = plan.images().filter_map(|image| image.local_tag());
     if tags.any(|tag| !images.contains(&tag)) {
         shared.images.supply_wake.notify_one();

@@ -1,6 +1,7 @@
 //! Messages between the session and the image manager.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -42,6 +43,8 @@ pub struct ImageMailbox {
     papers: Mutex<Papers>,
     /// Rung when there is an offer.
     pub bell: Notify,
+    /// An image has been removed since the last check.
+    pub removed: AtomicBool,
     /// Notified when a pinned image may be missing, or may have arrived.
     pub supply_wake: Notify,
     /// Docker's images by content; unset in an agent without Docker.

@@ -25,41 +25,44 @@ pub struct Image {
 
 #[derive(Clone)]
 enum Source {
-    Docker { id: String },
+    Docker {
+        id: String,
+        /// `--platform=...`, unless Docker chooses the right variant without it.
+        variant: Option<String>,
+    },
     Saved(Blobs),
 }
 
 impl Image {
-    /// Looks up an id or name in the local Docker.
+    /// Looks up an id or name in the local Docker. Of a multi-platform image, it takes the variant for `architecture`.
     ///
     /// # Errors
     /// Docker does not respond, or has no such image.
-    pub async fn in_docker(image: &str) -> Result<Self> {
-        let missing = |why: String| {
-            Failure::new(Exit::Error, format!("cannot read image {image}: {why}"))
-                .hint("name an image that `docker image ls` lists on this machine")
-        };
-        if !is_image_name(image) {
-            return Err(missing("the name is not valid".to_owned()).into());
+    pub async fn in_docker(name: &str, architecture: Option<&str>) -> Result<Self> {
+        let (config, found) = inspect(name, None).await?;
+        let (id, tags) =
+            (found["Id"].as_str().unwrap_or(name), serde_json::from_value(found["RepoTags"].clone()));
+        let source = |variant| Source::Docker { id: id.to_owned(), variant };
+        let mut image = Self { config, tags: tags.unwrap_or_default(), source: source(None) };
+        if let Some(wanted) = architecture.filter(|wanted| *wanted != image.config.architecture) {
+            let variant = format!("--platform=linux/{wanted}");
+            // `inspect` has the option since Docker 28.1, and `save` since 28.0.
+            let config = inspect(id, Some(&variant)).await.map(|(config, _)| config).unwrap_or_default();
+            let mut other = Self { config, source: source(Some(variant)), ..image.clone() };
+            if other.complete().await.is_ok() {
+                return Ok(other);
+            }
         }
-        let output = registry::docker(&["image", "inspect", image]).await;
-        let output = output.map_err(|error| missing(format!("{error:#}")))?;
-        let [found]: [Value; 1] = serde_json::from_slice(&output).context("docker image inspect")?;
-        let config = json!({
-            "architecture": found["Architecture"],
-            "config": found["Config"],
-            "rootfs": { "diff_ids": found["RootFS"]["Layers"] },
-        });
-        let mut image = Self {
-            config: parse_config(config.to_string().as_bytes()).map_err(missing)?,
-            tags: serde_json::from_value(found["RepoTags"].clone()).unwrap_or_default(),
-            source: Source::Docker { id: found["Id"].as_str().unwrap_or(image).to_owned() },
-        };
-        // The containerd store may not describe an image of another platform.
-        if image.config.layers.is_empty() {
-            image.blobs(0).await?;
-        }
+        image.complete().await?;
         Ok(image)
+    }
+
+    /// The containerd store may not describe an image of another platform.
+    async fn complete(&mut self) -> Result<()> {
+        if self.config.layers.is_empty() {
+            self.blobs(0).await?;
+        }
+        Ok(())
     }
 
     /// The image in an archive of `docker save`; absent unless it has exactly one.
@@ -86,21 +89,41 @@ impl Image {
     }
 
     async fn blobs(&mut self, omitted: usize) -> Result<Blobs> {
-        let id = match &self.source {
+        let (id, variant) = match &self.source {
             Source::Saved(blobs) => return Ok(blobs.without(omitted)),
-            Source::Docker { id } => id.clone(),
+            Source::Docker { id, variant } => (id.clone(), variant.clone()),
         };
         if !self.tags.is_empty()
             && !self.config.layers.is_empty()
-            && let Ok(blobs) = Box::pin(registry::read(&id, &self.config, omitted)).await
+            && let Ok(blobs) = Box::pin(registry::read(&id, variant.as_deref(), &self.config, omitted)).await
         {
             return Ok(blobs);
         }
         let incomplete = anyhow!("`docker save {id}` wrote an incomplete image; build or pull it again");
-        let file = spawn_blocking(move || save(&id)).await??;
+        let file = spawn_blocking(move || save(&id, variant.as_deref())).await??;
         let (_, blobs) = Files::of(&file)?.only_image().ok_or(incomplete)?;
         self.config = parse_config(&blobs.config).map_err(anyhow::Error::msg)?;
         self.source = Source::Saved(blobs.clone());
         Ok(blobs.without(omitted))
     }
+}
+
+/// The content of an image, and Docker's description of it.
+async fn inspect(image: &str, variant: Option<&str>) -> Result<(ImageConfig, Value)> {
+    let missing = |why: String| {
+        Failure::new(Exit::Error, format!("cannot read image {image}: {why}"))
+            .hint("name an image that `docker image ls` lists on this machine")
+    };
+    if !is_image_name(image) {
+        return Err(missing("the name is not valid".to_owned()).into());
+    }
+    let output = registry::docker(&[&["image", "inspect"], variant.as_slice(), &[image]].concat()).await;
+    let output = output.map_err(|error| missing(format!("{error:#}")))?;
+    let [found]: [Value; 1] = serde_json::from_slice(&output).context("docker image inspect")?;
+    let config = json!({
+        "architecture": found["Architecture"],
+        "config": found["Config"],
+        "rootfs": { "diff_ids": found["RootFS"]["Layers"] },
+    });
+    Ok((parse_config(config.to_string().as_bytes()).map_err(missing)?, found))
 }

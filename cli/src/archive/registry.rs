@@ -44,7 +44,12 @@ pub(super) async fn docker(arguments: &[&str]) -> Result<Vec<u8>> {
 
 /// The blobs of image `id` above its `omitted` lowest layers. The image must have a tag, because Docker would otherwise
 /// delete it with the temporary one.
-pub(super) async fn read(id: &str, config: &ImageConfig, omitted: usize) -> Result<Blobs> {
+pub(super) async fn read(
+    id: &str,
+    variant: Option<&str>,
+    config: &ImageConfig,
+    omitted: usize,
+) -> Result<Blobs> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let name = format!("{}/{REPOSITORY}", listener.local_addr()?);
     let wanted = config.layers.iter().skip(omitted).cloned().chain([id.to_owned()]).collect();
@@ -53,7 +58,7 @@ pub(super) async fn read(id: &str, config: &ImageConfig, omitted: usize) -> Resu
     docker(&["tag", id, &name]).await?;
     let push = async {
         for _ in 0..PUSHES_MAX {
-            docker(&["push", "--quiet", &name]).await?;
+            docker(&[&["push", "--quiet"], variant.as_slice(), &[&name]].concat()).await?;
             if let Some(blobs) = registry.store().collect(config, omitted) {
                 return Ok(blobs);
             }

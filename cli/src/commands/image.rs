@@ -48,7 +48,7 @@ async fn push(app: &App, args: PushArgs) -> Result<Exit> {
 async fn send(app: &App, client: &Client, what: &str, target: &Target) -> Result<PushView> {
     // A name without a tag stands for all of its tags, as in `docker save`.
     if !Path::new(what).is_file()
-        && let Ok(image) = Image::in_docker(what).await
+        && let Ok(image) = Image::in_docker(what, architecture(client, &target.hosts).await?.as_deref()).await
         && image.tags.iter().any(|tag| tag == what)
     {
         return Ok(transfer::send_layers(client, &app.console, image, &[what.to_owned()], target)
@@ -64,6 +64,15 @@ async fn send(app: &App, client: &Client, what: &str, target: &Target) -> Result
     let archive = spawn_blocking(move || Archive::of_file(file)).await?;
     let archive = archive.context(if what == "-" { "standard input" } else { what }.to_owned())?;
     transfer::send(client, &app.console, &archive, target).await
+}
+
+/// The architecture of these hosts, or of all, if they have only one.
+async fn architecture(client: &Client, names: &[Name]) -> Result<Option<String>> {
+    let hosts = client.status(PATIENCE).await?.hosts.into_iter();
+    let mut all = hosts
+        .filter(|host| names.is_empty() || names.contains(&host.name))
+        .map(|host| host.facts.architecture);
+    Ok(all.next().filter(|first| !first.is_empty() && all.all(|other| other == *first)))
 }
 
 /// The names of hosts of the platform.

@@ -15,7 +15,6 @@ use muster_model::time::Millis;
 use muster_model::view::{HostView, Liveness};
 use muster_proto::control::{ImageBuild, ImagesRequest};
 use tokio::sync::Semaphore;
-use tonic::{Code, Status};
 
 use super::recipes::{self, Recipe, WRITER};
 use super::schedule::{self, Site};
@@ -31,7 +30,7 @@ use crate::{progress, wait};
 const TIMEOUT: Span = Span(Millis::seconds(2 * 3600));
 /// Pushes and host builds that the leader accepts at a time.
 const TRANSFERS: usize = 2;
-/// Longest wait for other transfers, and the time between two checks.
+/// Longest wait for the services' images, and the time between two checks.
 const BUSY: Duration = Duration::from_secs(180);
 const RETRY: Duration = Duration::from_secs(3);
 
@@ -279,13 +278,7 @@ impl<'a> Builder<'a> {
     /// One host with the image is enough: the others get a copy when they can take it.
     async fn send(&self, archive: &Archive, target: &Target) -> Result<()> {
         let _turn = self.transfers.acquire().await?;
-        let give_up = Instant::now() + BUSY;
-        let view = loop {
-            match transfer::send(self.client, self.console, archive, target).await {
-                Err(error) if is_busy(&error) && Instant::now() < give_up => tokio::time::sleep(RETRY).await,
-                sent => break sent?,
-            }
-        };
+        let view = transfer::send(self.client, self.console, archive, target).await?;
         if view.hosts.iter().any(|host| host.state != PushState::Failed) {
             return Ok(());
         }
@@ -299,11 +292,6 @@ impl<'a> Builder<'a> {
         let message = format!("the {what} of {} failed:\n  {reasons}", view.names.join(", "));
         Err(Failure::new(Exit::Error, message).hint(hint).into())
     }
-}
-
-/// The leader's own copies and other operators' pushes also count towards its limit.
-fn is_busy(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<Status>().is_some_and(|status| status.code() == Code::ResourceExhausted)
 }
 
 /// Whether a host that can build has one of this machine's addresses.

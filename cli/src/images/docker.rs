@@ -82,8 +82,17 @@ pub async fn build(console: &Console, recipe: &Recipe, options: &ImageBuild) -> 
 }
 
 async fn has(image: &str) -> bool {
+    succeeds(&["image", "inspect", image]).await
+}
+
+/// `--load`, if `docker build` is buildx. Most of its drivers otherwise leave the result in their cache, and exit with 0.
+pub async fn load_option() -> Option<String> {
+    succeeds(&["build", "--load", "--help"]).await.then(|| "--load".to_owned())
+}
+
+async fn succeeds(arguments: &[&str]) -> bool {
     let mut docker = Command::new("docker");
-    docker.args(["image", "inspect", image]).stdin(Stdio::null()).kill_on_drop(true);
+    docker.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
     docker.output().await.is_ok_and(|output| output.status.success())
 }
 
@@ -95,6 +104,7 @@ async fn build_one(console: &Console, recipe: &Recipe, options: &ImageBuild) -> 
         arguments.push("--no-cache".to_owned());
         arguments.extend((!extends_own_image(options.arguments.values())).then(|| "--pull".to_owned()));
     }
+    arguments.extend(load_option().await);
     arguments.push("-".to_owned());
     let architecture = architecture().await.context("Docker is not responding on this machine")?;
     run(console, recipe.image(), &arguments, Some(recipe.context(&architecture)?), build_hint).await

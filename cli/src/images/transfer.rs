@@ -18,7 +18,7 @@ use crate::archive::image::Image;
 use crate::client::{Client, PATIENCE, WATCHING, decode};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
-use crate::output::Tone;
+use crate::output::{Tone, clean};
 use crate::progress::Progress;
 
 /// Longest pause between two checks of the hosts' progress.
@@ -161,7 +161,21 @@ impl<'a> Run<'a> {
     }
 
     async fn attempt(&mut self, give_up: Instant) -> Result<PushView, Status> {
-        let have = self.begin().await?;
+        let have = loop {
+            match self.begin().await {
+                Err(status)
+                    if status.code() == Code::ResourceExhausted && Instant::now() + BEYOND < give_up =>
+                {
+                    let (now, text) = (
+                        Timestamp(self.client.now_ms()),
+                        format!("waiting for a turn: {}", status.message()),
+                    );
+                    self.progress.show(now, "coordinator", Tone::Plain, &clean(&text));
+                    tokio::time::sleep(LOOK).await;
+                }
+                begun => break begun?,
+            }
+        };
         let begun = Instant::now();
         let mut view = self.look().await?;
         while self.archive.size > SMALL

@@ -144,6 +144,13 @@ pub struct HostImagesView {
     pub free_memory_mib: Option<u32>,
 }
 
+/// The command that brings an image that no host has.
+#[must_use]
+pub fn supply_command(image: &str) -> String {
+    crate::spec::deployed_app(image)
+        .map_or_else(|| format!("muster image push {image}"), |app| format!("muster deploy {app}"))
+}
+
 /// A digest in lower-case hex: 64 digits.
 #[must_use]
 pub fn is_digest(text: &str) -> bool {

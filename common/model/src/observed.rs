@@ -106,6 +106,9 @@ pub struct HostFacts {
     /// The volumes that its members have but do not mount. Only in state format 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmounted: Vec<crate::plan::UnmountedVolume>,
+    /// The first 20 digits of the fingerprint of each image that it has; absent if unknown. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprints: Option<Vec<String>>,
 }
 
 impl HostFacts {

@@ -302,6 +302,19 @@ pub struct UpdateSpec {
     /// Time for requests in flight after a member of a routed app has left the gateways. The default is 5s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drain: Option<Span>,
+    /// How an app with routes moves its requests to a new revision. The default is `rolling`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strategy: Option<Strategy>,
+}
+
+/// How an app with routes moves its requests to a new revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Strategy {
+    /// One member at a time.
+    Rolling,
+    /// All new members start beside the old ones, and the gateways switch to them in one step.
+    BlueGreen,
 }
 
 impl UpdateSpec {
@@ -319,6 +332,7 @@ impl Default for UpdateSpec {
             deadline: Span(Millis(300_000)),
             soak: Span(Millis(2_000)),
             drain: None,
+            strategy: None,
         }
     }
 }

@@ -212,6 +212,10 @@ pub(crate) fn check_service(
     span("update.deadline", Some(service.update.deadline), 5_000..=DAY, "use 5s to 1d; 5m is typical");
     span("update.soak", Some(service.update.soak), 0..=DAY / 24, "use 0s to 1h; 2s is typical");
     span("replace_after", service.replace_after, 0..=30 * DAY, "use 0s to 30d; 15m is typical");
+    if service.update.strategy.is_some() && (service.kind.as_str() != "app" || service.routes.is_empty()) {
+        let message = "only an app with routes has an update strategy";
+        found.push(places.diagnostic(&path("update.strategy"), message, "remove it"));
+    }
     if service.renamed_from.as_ref() == Some(name) {
         found.push(places.diagnostic(
             &path("renamed_from"),

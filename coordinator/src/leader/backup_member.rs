@@ -10,6 +10,7 @@ use muster_model::spec::BACKUP_SERVICE;
 use muster_proto::agents::{ProgramInput, ProgramOutput, ProgramRequest, to_agent};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tonic::Streaming;
 use zeroize::Zeroizing;
 
@@ -22,7 +23,7 @@ pub const UNAVAILABLE: &str = "backup-service-unavailable";
 const CONNECT: Duration = Duration::from_secs(5);
 const CHUNK: usize = 64 * 1024;
 /// Output beyond this many bytes is dropped.
-const OUTPUT_MAX: usize = 64 * 1024;
+const OUTPUT_MAX: u64 = 64 * 1024;
 /// Longest text of an error that is stored, in characters.
 const TEXT_MAX: usize = 1_000;
 
@@ -49,10 +50,35 @@ impl Leader {
         request: &Value,
         timeout: Duration,
     ) -> Result<T, BackupError> {
+        let input = Zeroizing::new(request.to_string());
+        self.feed_backup_command(&[command], input.as_bytes(), timeout).await
+    }
+
+    /// Runs a command with any input.
+    pub(super) async fn feed_backup_command<T: DeserializeOwned>(
+        &self,
+        arguments: &[&str],
+        input: impl AsyncRead + Unpin + Send,
+        timeout: Duration,
+    ) -> Result<T, BackupError> {
+        let mut output = Vec::new();
+        let (code, _) =
+            self.stream_backup_command(arguments, input, (&mut output, OUTPUT_MAX), timeout).await?;
+        decode(code, &output)
+    }
+
+    /// Writes a command's standard output, up to a number of bytes. Returns its exit code and its last error message.
+    pub(super) async fn stream_backup_command(
+        &self,
+        arguments: &[&str],
+        mut input: impl AsyncRead + Unpin + Send,
+        output: (impl AsyncWrite + Unpin + Send, u64),
+        timeout: Duration,
+    ) -> Result<(i64, String), BackupError> {
         let found = find(&self.parts.replica.state());
         let (member, host) = found.ok_or_else(|| unavailable("is not running"))?;
         let mut expected = self.parts.programs.expect(&host);
-        let argv = vec![BACKUP_SERVICE.to_owned(), command.to_owned()];
+        let argv = [BACKUP_SERVICE].iter().chain(arguments).map(ToString::to_string).collect();
         let start = ProgramRequest {
             request: expected.number,
             member: member.0,
@@ -68,31 +94,49 @@ impl Leader {
         let Ok(Ok(ExecStreams { from, to })) = tokio::time::timeout(CONNECT, &mut expected.line).await else {
             return Err(unavailable("is on a host whose agent does not respond"));
         };
-        let input = Zeroizing::new(request.to_string());
         let send = async {
-            let chunks = input.as_bytes().chunks(CHUNK).map(Bytes::copy_from_slice);
-            for data in chunks.chain([Bytes::new()]) {
-                if to.send(ProgramInput { end: data.is_empty(), data, terminal: None }).await.is_err() {
-                    break;
-                }
+            let (mut buffer, mut end) = (Zeroizing::new(vec![0; CHUNK]), false);
+            while !end {
+                // The command notices an input that a read error has cut short.
+                let length = input.read(&mut buffer).await.unwrap_or(0);
+                let part = ProgramInput {
+                    end: length == 0,
+                    data: Bytes::copy_from_slice(&buffer[..length]),
+                    terminal: None,
+                };
+                end = to.send(part).await.is_err() || length == 0;
+            }
+            std::future::pending().await
+        };
+        let exchange = async {
+            tokio::select! {
+                code = collect(from, output) => code,
+                never = send => never,
             }
         };
-        let exchange = async { tokio::join!(send, collect(from)).1 };
-        let (code, output) = tokio::time::timeout(timeout, exchange).await.map_err(|_| {
+        tokio::time::timeout(timeout, exchange).await.map_err(|_| {
             let message = format!("the repository did not respond within {} s", timeout.as_secs());
             error("repository-unreachable", message, "check that the hosts can reach `backup.repository`")
-        })??;
-        decode(code, &output)
+        })?
     }
 }
 
-/// The exit code and the standard output.
-async fn collect(mut from: Streaming<ProgramOutput>) -> Result<(i64, Vec<u8>), BackupError> {
-    let mut output = Vec::new();
-    while let Ok(Some(ProgramOutput { data, end, .. })) = from.message().await {
-        output.extend(data.iter().take(OUTPUT_MAX - output.len()));
+async fn collect(
+    mut from: Streaming<ProgramOutput>,
+    (mut output, mut room): (impl AsyncWrite + Unpin, u64),
+) -> Result<(i64, String), BackupError> {
+    let mut message = String::new();
+    while let Ok(Some(ProgramOutput { mut data, errors, end, .. })) = from.message().await {
+        data.truncate(usize::try_from(room).unwrap_or(usize::MAX));
+        room -= data.len() as u64;
+        let written = output.write_all(&data).await.and(output.flush().await);
+        written
+            .map_err(|why| error("internal", why.to_string(), "check the disk of the leading coordinator"))?;
+        if let Some(line) = String::from_utf8_lossy(&errors).trim().lines().last() {
+            message = short(line);
+        }
         match end {
-            Some(end) if end.error.is_empty() => return Ok((end.code, output)),
+            Some(end) if end.error.is_empty() => return Ok((end.code, message)),
             Some(end) => return Err(unavailable(&format!("did not run the command: {}", short(&end.error)))),
             None => {}
         }

@@ -12,6 +12,7 @@ mod drill_group;
 mod entry;
 pub mod exec;
 mod format;
+mod image_backups;
 pub(crate) mod image_queries;
 mod images;
 mod liveness;
@@ -33,7 +34,7 @@ use std::time::Duration;
 use muster_consensus::Leadership;
 use muster_core::state::command::{Command, CommandKind};
 use muster_model::time::Timestamp;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 use crate::cluster::group;
 use crate::cluster::proposer::ChangeError;
@@ -45,13 +46,15 @@ const TICK: Duration = Duration::from_millis(250);
 /// A coordinator while it leads.
 pub struct Leader {
     parts: Parts,
+    /// Held while an exported image is in the spool. Two exports of one image would share its file.
+    exporting: Mutex<()>,
 }
 
 impl Leader {
     /// Leads with these parts.
     #[must_use]
     pub const fn new(parts: Parts) -> Self {
-        Self { parts }
+        Self { parts, exporting: Mutex::const_new(()) }
     }
 
     /// Leads until the leadership is lost.
@@ -79,6 +82,7 @@ impl Leader {
             self.raise_format(),
             self.pin_images(),
             self.copy_images(),
+            self.restore_images(),
             self.obtain_route_secrets(),
             self.keep_entry_points(),
             self.announce_problems(),

@@ -1,8 +1,10 @@
 //! Saves the platform's spec and secrets to the backup repository when they change, and deletes expired lineages there.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use muster_core::facts::backups::expired_lineages;
+use muster_core::images::backups as image_backups;
 use muster_core::query::platform_export;
 use muster_core::state::command::{Act, CommandKind};
 use muster_core::state::platform_backup::{PlatformBackupChange, PlatformSnapshot, saved_passphrase};
@@ -81,8 +83,15 @@ impl Leader {
                 last_running = now;
             }
             let is_current = |last: &PlatformSnapshot| {
-                last.digest == digest && self.now().since(last.at) < REFRESH && last.requests == row.requests
+                let has_images = image_backups::wanted(&state).into_keys().eq(&last.images);
+                self.has_content(last, &digest) && last.requests == row.requests && has_images
             };
+            // A backup cannot start before its key is saved.
+            let has_keys =
+                || row.last.as_ref().is_some_and(|last| last.keys == platform_export::keys(&state));
+            if image_backups::is_deploying(&state, self.now()) && !row.is_requested() && has_keys() {
+                continue;
+            }
             let mut is_due = row.failure.is_some() || !row.last.as_ref().is_some_and(is_current);
             if !is_due && now >= last_checked + UPKEEP {
                 last_checked = now;
@@ -112,6 +121,12 @@ impl Leader {
         }
     }
 
+    fn has_content(&self, snapshot: &PlatformSnapshot, digest: &str) -> bool {
+        snapshot.digest == digest && self.now().since(snapshot.at) < REFRESH
+    }
+
+    /// Saves the images before the snapshot that refers to them. If that fails, new content is saved nevertheless, without
+    /// completing an operator's request, and the next attempt reports the failure.
     async fn save(
         &self,
         state: &State,
@@ -119,7 +134,18 @@ impl Leader {
         digest: &str,
     ) -> Result<PlatformBackupChange, BackupError> {
         let (export, mut request) = (self.export(state)?, self.request(state, spec)?);
-        request["snapshot"] = json!(export);
+        let (wanted, mut images) =
+            (Vec::from_iter(image_backups::wanted(state).into_keys()), BTreeSet::new());
+        let last = state.platform_backup.last.as_ref();
+        if !wanted.is_empty()
+            && image_backups::is_key_saved(state)
+            && self.has_own_snapshot(state, spec).await
+            && let Err(error) = self.save_images(state, &mut images).await
+            && last.is_some_and(|last| self.has_content(last, digest))
+        {
+            return Err(error);
+        }
+        (request["snapshot"], request["images"]) = (json!(export), json!(wanted));
         request["previous_passphrase"] = json!(self.open(state, &saved_passphrase()).ok());
         request["keep_hours"] = json!(retention(state, spec).0.div_ceil(3_600_000));
         let Saved { id } = self.run_backup_command("save", &request, SAVE_TIMEOUT).await?;
@@ -128,7 +154,11 @@ impl Leader {
             at: export.at,
             digest: digest.to_owned(),
             keys: platform_export::keys(state),
-            requests: state.platform_backup.requests,
+            requests: match images.len() == wanted.len() {
+                true => state.platform_backup.requests,
+                false => last.map_or(0, |last| last.requests),
+            },
+            images,
         };
         let passphrase = state.secrets.get(&declared(BACKUP_PASSPHRASE)).cloned();
         let passphrase = passphrase.ok_or_else(|| not_set(BACKUP_PASSPHRASE))?;

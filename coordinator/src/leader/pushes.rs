@@ -26,6 +26,8 @@ const ABSENT: Duration = Duration::from_secs(15);
 const MUTE: Duration = Duration::from_secs(120);
 /// An operator's program that was not heard of for so long is gone.
 const IDLE: Duration = Duration::from_secs(120);
+/// An upload that is silent for so long holds up no other transfer. Pipelines are often cancelled.
+const STALLED: Duration = Duration::from_secs(5);
 /// Results are kept so long.
 const RESULTS: Duration = Duration::from_secs(600);
 
@@ -52,7 +54,7 @@ impl Order {
     /// Absent for admins and the leader, who share their pushes.
     fn owner(&self) -> Option<&str> {
         match &self.purpose {
-            Purpose::Layers { owner } => owner.as_deref(),
+            Purpose::Layers { owner, .. } => owner.as_deref(),
             _ => None,
         }
     }
@@ -67,13 +69,15 @@ pub enum Purpose {
     Layers {
         /// Set if the caller may create only the order's names. Nobody else can then take part in the push.
         owner: Option<String>,
+        /// A deployer's apps, whose images are the only ones that the archive may take layers from.
+        apps: Vec<String>,
     },
-    /// Load another host's image, and verify its content.
+    /// Load another host's image, and verify its content. Without hosts, only the leader wants the archive.
     Copy {
         /// The content.
         fingerprint: String,
-        /// The host that uploads the archive.
-        source: HostId,
+        /// The host that uploads the archive; absent if it comes from the backup repository.
+        source: Option<HostId>,
     },
     /// Build an image from it.
     Build(ImageBuild),
@@ -98,6 +102,8 @@ struct Push {
     order: Order,
     /// The whole archive is here, and is what it should be.
     ready: bool,
+    /// The leader has yet to take the archive for itself.
+    is_awaited: bool,
     gives_up: Duration,
     /// When its operator was last heard of.
     heard: Duration,
@@ -115,7 +121,13 @@ pub struct Pushes {
 
 impl Push {
     fn is_over(&self) -> bool {
-        self.hosts.values().all(|host| host.state.is_final())
+        !self.is_awaited && self.hosts.values().all(|host| host.state.is_final())
+    }
+
+    /// Whether it is an operator's, and is making progress.
+    fn is_active(&self, now: Duration) -> bool {
+        let is_copy = matches!(self.order.purpose, Purpose::Copy { .. });
+        !is_copy && !self.is_over() && now.saturating_sub(self.heard) < STALLED
     }
 
     fn join(&mut self, order: Order, now: Duration) {
@@ -134,12 +146,12 @@ impl Push {
         if now >= self.gives_up {
             self.fail_all("timed out: push the image again with a longer --timeout");
         } else if self.order.owner().is_some() && !self.ready && now.saturating_sub(self.heard) >= IDLE {
-            // An open push delays copies between hosts, and pipelines are often cancelled.
             self.fail_all("the upload stopped: push the image again");
         }
     }
 
     fn fail_all(&mut self, why: &str) {
+        self.is_awaited = false;
         for host in self.hosts.values_mut().filter(|host| !host.state.is_final()) {
             host.fail(why);
         }
@@ -182,40 +194,54 @@ impl Pushes {
         self.all().get(sha256).is_some_and(|push| push.order.owner() == owner)
     }
 
-    /// Begins one, or goes on with it: hosts that failed are asked again.
+    /// Whether [`Self::begin`] would accept an order now.
     ///
     /// # Errors
-    /// Too many are under way, or another owner is pushing the same archive.
+    /// It has to wait: too many are in progress, or another owner is pushing the same archive.
+    pub fn admit(&self, order: &Order, now: Duration) -> Result<(), String> {
+        admit(&self.all(), order, now)
+    }
+
+    /// Starts a push, or resumes it: hosts that failed are tried again.
+    ///
+    /// # Errors
+    /// As for [`Self::admit`].
     pub fn begin(&self, order: Order, now: Duration) -> Result<(), String> {
         let mut all = self.all();
+        admit(&all, &order, now)?;
         self.changed.notify_one();
-        if let Some(push) = all.get_mut(&order.sha256).filter(|push| !push.is_over()) {
-            if push.order.owner() != order.owner() {
-                return Err(
-                    "another operator is pushing the same archive: wait until that completes".to_owned()
-                );
-            }
+        let same =
+            all.get_mut(&order.sha256).filter(|push| !push.is_over() && push.order.owner() == order.owner());
+        if let Some(push) = same {
             push.join(order, now);
             return Ok(());
-        }
-        let active = |push: &&Push| {
-            push.order.owner() == order.owner() && !push.is_over() && now.saturating_sub(push.heard) < IDLE
-        };
-        let others: Vec<String> =
-            all.values().filter(active).map(|push| push.order.names.join(", ")).collect();
-        if others.len() >= UNDER_WAY {
-            return Err(format!(
-                "{} are being pushed: wait until one of them completes",
-                others.join(" and ")
-            ));
         }
         if all.len() >= REMEMBERED {
             all.retain(|_, push| !push.is_over());
         }
         let gives_up = now + order.deadline;
+        let is_awaited = order.hosts.is_empty() && matches!(order.purpose, Purpose::Copy { .. });
         let hosts = order.hosts.iter().map(|(id, name)| (id.clone(), Progress::new(name, now))).collect();
-        all.insert(order.sha256.clone(), Push { order, ready: false, gives_up, heard: now, hosts });
+        all.insert(
+            order.sha256.clone(),
+            Push { order, ready: false, is_awaited, gives_up, heard: now, hosts },
+        );
         Ok(())
+    }
+
+    /// Forgets a transfer of the leader's own.
+    pub fn forget(&self, sha256: &str) {
+        self.all().remove(sha256);
+    }
+
+    /// The IDs and fingerprints of the images that operators are sending now.
+    #[must_use]
+    pub fn arriving(&self, now: Duration) -> BTreeSet<String> {
+        self.all()
+            .values()
+            .filter(|push| push.is_active(now))
+            .flat_map(|push| push.order.ids.clone())
+            .collect()
     }
 
     /// Size of an archive that is expected; absent = none of this digest.
@@ -230,8 +256,7 @@ impl Pushes {
     /// Whether this host was asked to upload the archive.
     #[must_use]
     pub fn is_source(&self, host: &HostId, sha256: &str) -> bool {
-        let from_host =
-            |push: &Push| matches!(&push.order.purpose, Purpose::Copy { source, .. } if source == host);
+        let from_host = |push: &Push| matches!(&push.order.purpose, Purpose::Copy { source, .. } if source.as_ref() == Some(host));
         self.all().get(sha256).is_some_and(from_host)
     }
 
@@ -301,6 +326,10 @@ impl Pushes {
                 ready,
                 layered: matches!(push.order.purpose, Purpose::Layers { .. }),
                 restricted: push.order.owner().is_some(),
+                apps: match &push.order.purpose {
+                    Purpose::Layers { apps, .. } => apps.clone(),
+                    _ => Vec::new(),
+                },
                 fingerprint: match &push.order.purpose {
                     Purpose::Copy { fingerprint, .. } => fingerprint.clone(),
                     _ => String::new(),
@@ -384,6 +413,22 @@ impl Pushes {
             received: if push.ready { push.order.size } else { received },
             hosts,
         })
+    }
+}
+
+fn admit(all: &BTreeMap<String, Push>, order: &Order, now: Duration) -> Result<(), String> {
+    match all.get(&order.sha256).filter(|push| !push.is_over()) {
+        Some(push) if push.order.owner() == order.owner() => return Ok(()),
+        Some(push) if push.ready || now.saturating_sub(push.heard) < STALLED => {
+            return Err("another operator is pushing the same archive".to_owned());
+        }
+        _ => {}
+    }
+    let active = all.values().filter(|push| push.order.owner() == order.owner() && push.is_active(now));
+    let others = Vec::from_iter(active.map(|push| push.order.names.join(", ")));
+    match others.len() < UNDER_WAY || matches!(order.purpose, Purpose::Copy { .. }) {
+        true => Ok(()),
+        false => Err(format!("{} are being pushed", others.join(" and "))),
     }
 }
 

@@ -96,8 +96,8 @@ fn only_two_are_under_way_unless_their_operators_are_gone() {
     let pushes = Pushes::default();
     pushes.begin(order("a", 1), at(0)).unwrap();
     pushes.begin(order("b", 1), at(0)).unwrap();
-    assert!(pushes.begin(order("c", 1), at(10)).unwrap_err().contains("are being pushed"));
-    assert_eq!(pushes.expected("a", at(100)), Some(1000));
+    assert!(pushes.begin(order("c", 1), at(4)).unwrap_err().contains("are being pushed"));
+    assert_eq!(pushes.expected("a", at(149)), Some(1000));
     pushes.begin(order("c", 1), at(150)).unwrap();
     assert!(pushes.begin(order("d", 1), at(151)).is_err());
 }
@@ -206,7 +206,7 @@ fn a_host_whose_load_was_interrupted_downloads_the_archive_again() {
 #[test]
 fn a_restricted_caller_cannot_join_or_block_other_pushes() {
     let of = |owner: &str, sha256| Order {
-        purpose: Purpose::Layers { owner: Some(owner.to_owned()) },
+        purpose: Purpose::Layers { owner: Some(owner.to_owned()), apps: Vec::new() },
         ..order(sha256, 1)
     };
     let pushes = Pushes::default();
@@ -223,4 +223,17 @@ fn a_restricted_caller_cannot_join_or_block_other_pushes() {
     assert_eq!([0, 1, 2].map(|at| offers[at].1.layered && offers[at].1.restricted), [true, true, false]);
     assert!(pushes.over(IDLE).is_empty());
     assert_eq!(pushes.under_way(), ["c"], "abandoned uploads end");
+}
+
+#[test]
+fn an_interrupted_upload_holds_up_nothing() {
+    let pushes = Pushes::default();
+    for sha256 in ["a", "b"] {
+        pushes.begin(Order { ids: vec![sha256.to_owned()], ..order(sha256, 1) }, at(0)).unwrap();
+    }
+    let copy = Purpose::Copy { fingerprint: "f".to_owned(), source: None };
+    pushes.begin(Order { purpose: copy, ..order("copy", 1) }, at(0)).unwrap();
+    assert!(pushes.admit(&order("c", 1), at(4)).is_err());
+    assert_eq!([4, 5].map(|second| pushes.arriving(at(second)).len()), [2, 0]);
+    pushes.begin(order("c", 1), at(5)).unwrap();
 }

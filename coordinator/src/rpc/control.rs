@@ -658,8 +658,8 @@ impl Control for Controls {
         &self,
         request: Request<pb::ImageLayersRequest>,
     ) -> Result<Response<pb::ImageLayersReply>, Status> {
-        self.permit(&request).await?;
-        self.layers_on_hosts(request.into_inner()).await
+        let apps = self.permit(&request).await?.apps();
+        self.layers_on_hosts(apps, request.into_inner()).await
     }
 
     async fn begin_image(
@@ -668,7 +668,7 @@ impl Control for Controls {
     ) -> Result<Response<pb::ImageUpload>, Status> {
         let permit = self.permit(&request).await?;
         request.get_ref().names.iter().try_for_each(|image| permit.require_image(image))?;
-        self.begin_push(actor(&request)?, images::owner(&request)?, request.into_inner()).await
+        self.begin_push(actor(&request)?, images::owner(&request)?, permit.apps(), request.into_inner()).await
     }
 
     async fn send_image(

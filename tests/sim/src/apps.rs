@@ -237,6 +237,7 @@ impl Run {
         self.world.enter(CommandKind::Deploy {
             pins: [(name(APP), Pin { image, content })].into(),
             commits: Default::default(),
+            began: None,
         });
         self.wake(&before);
     }
@@ -249,11 +250,12 @@ impl Run {
 
     fn spec(&self, image: &str) -> PlatformSpec {
         let on_failure = if self.world.hosts.len() == 3 { "pause" } else { "rollback" };
+        let strategy = if self.deploys && self.version.is_multiple_of(2) { "blue-green" } else { "rolling" };
         let mut services = json!({
             GATEWAY: { "kind": "gateway", "replicas": 2 },
             APP: {
                 "kind": "app", "build": ".", "image": image, "replicas": self.replicas,
-                "update": { "deadline": "20s", "soak": "1s", "drain": "2s", "on_failure": on_failure },
+                "update": { "deadline": "20s", "soak": "1s", "drain": "2s", "on_failure": on_failure, "strategy": strategy },
                 "routes": [{ "host": "shop.example.com", "port": PORT }],
                 "jobs": {
                     "migrate": { "command": ["migrate"], "run": "before-rollout", "timeout": "30s" },

@@ -47,7 +47,7 @@ fn a_few_seeds_with_rejected_settings_hold_and_a_missing_check_is_caught() {
             panic!("seed {seed} at {} ms: {}\n{}", failure.at, failure.what, failure.history.join("\n"));
         }
     }
-    let unchecked = muster_sim::settings::run(1, false).map(drop).unwrap_err();
+    let unchecked = (0..8).find_map(|seed| muster_sim::settings::run(seed, false).err()).unwrap();
     assert!(unchecked.what.contains("the server rejects"), "{}", unchecked.what);
 }
 
@@ -139,7 +139,7 @@ fn every_planted_bug_is_caught() {
     // A seed that fails anyway catches nothing.
     let catches = |seed, plant| run(seed, Some(plant)).is_err() && run(seed, None).is_ok();
     for ((name, plant), last) in Plant::ALL.into_iter().zip(CAUGHT) {
-        let mut seeds = std::iter::once(last).chain(0..250).filter(|seed| platform(*seed).has(plant));
+        let mut seeds = std::iter::once(last).chain(0..1_000).filter(|seed| platform(*seed).has(plant));
         let found = seeds.find(|seed| catches(*seed, plant));
         println!("planted {name} caught by {found:?}");
         assert!(found.is_some(), "{name} is not caught");

@@ -55,12 +55,27 @@ const API_MIN: (usize, usize) = (1, 41);
 const READ: Duration = Duration::from_secs(5);
 /// For everything that changes something.
 const CHANGE: Duration = Duration::from_secs(30);
+/// The longest `stop.timeout`.
+const STOP_MAX: Duration = Duration::from_secs(3_600);
 /// A program with a longer deadline is work that goes on without us. One with a shorter is a question: it is asked again and again, and
 /// one that hangs each time would fill its container with processes.
 const QUESTION: Duration = Duration::from_secs(60);
 /// Events that may change what we must do; health checks and execs would flood the stream.
-const EVENTS: [&str; 10] =
-    ["start", "die", "oom", "destroy", "rename", "connect", "disconnect", "tag", "untag", "load"];
+const EVENTS: [&str; 13] = [
+    "start",
+    "die",
+    "oom",
+    "destroy",
+    "rename",
+    "connect",
+    "disconnect",
+    "tag",
+    "untag",
+    "load",
+    "pull",
+    "import",
+    "delete",
+];
 
 /// A connection to the Docker Engine at one socket.
 pub struct DockerEngine {
@@ -298,13 +313,14 @@ impl ContainerRuntime for DockerEngine {
         })
     }
 
-    fn stop<'a>(&'a self, id: &'a str, stop: &'a StopSpec) -> Call<'a, ()> {
+    fn stop<'a>(&'a self, id: &'a str, stop: Option<&'a StopSpec>) -> Call<'a, ()> {
         Box::pin(async move {
-            let seconds = i32::try_from(stop.timeout_ms.div_ceil(1000)).unwrap_or(i32::MAX);
+            let seconds = stop.map(|stop| i32::try_from(stop.timeout_ms.div_ceil(1000)).unwrap_or(i32::MAX));
             // The signal was set when the container was made; as a parameter it needs API 1.42.
-            let options = StopContainerOptions { signal: None, t: Some(seconds) };
-            let deadline = CHANGE + Duration::from_millis(stop.timeout_ms);
-            let stopped = within(deadline, self.client().await?.stop_container(id, Some(options))).await;
+            let options = StopContainerOptions { signal: None, t: seconds };
+            let deadline = CHANGE + stop.map_or(STOP_MAX, |stop| Duration::from_millis(stop.timeout_ms));
+            let client = self.client().await?.clone().with_timeout(deadline);
+            let stopped = within(deadline, client.stop_container(id, Some(options))).await;
             stopped.or_else(|error| if gone(&error) { Ok(()) } else { Err(error) })
         })
     }
@@ -418,6 +434,9 @@ impl ContainerRuntime for DockerEngine {
 
     fn changes(&self) -> BoxStream<'_, Change> {
         let opened = async move {
+            // Docker may have been restarted, and events are lost while there is no stream.
+            self.image_list.invalidate();
+            self.image_store.invalidate();
             let client = self.client().await.ok()?;
             let mut filters = filter("type", ["container", "network", "image"].map(str::to_owned));
             filters.extend(filter("event", EVENTS.map(str::to_owned)));

@@ -170,7 +170,7 @@ impl ContainerRuntime for Fake {
         })
     }
 
-    fn stop<'a>(&'a self, id: &'a str, _: &'a StopSpec) -> Call<'a, ()> {
+    fn stop<'a>(&'a self, id: &'a str, _: Option<&'a StopSpec>) -> Call<'a, ()> {
         self.changing(format!("stop {id}"), move |state| {
             if let Some(found) = state.containers.get_mut(id) {
                 found.1 = ContainerPhase::Stopped { code: 0 };

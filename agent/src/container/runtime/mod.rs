@@ -244,8 +244,8 @@ pub trait ContainerRuntime: Send + Sync {
     fn create<'a>(&'a self, container: &'a NewContainer) -> Call<'a, String>;
     /// Starts it; started already is fine.
     fn start<'a>(&'a self, id: &'a str) -> Call<'a, ()>;
-    /// Stops it and waits until it has; stopped already, or gone, is fine.
-    fn stop<'a>(&'a self, id: &'a str, stop: &'a StopSpec) -> Call<'a, ()>;
+    /// Stops it and waits until it has; stopped already, or gone, is fine. The default is the timeout that it was created with.
+    fn stop<'a>(&'a self, id: &'a str, stop: Option<&'a StopSpec>) -> Call<'a, ()>;
     /// Sends a signal to its first process.
     fn signal<'a>(&'a self, id: &'a str, signal: &'a str) -> Call<'a, ()>;
     /// Number of its first process on the host.

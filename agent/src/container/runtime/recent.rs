@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// Bounds the effect of a change that nobody announced.
-const LIFETIME: Duration = Duration::from_secs(2);
+/// Bounds the effect of a change that Docker's events did not announce.
+const LIFETIME: Duration = Duration::from_secs(50);
 
 /// A response that is reused until it is invalidated or too old.
 pub struct Recent<T> {

@@ -69,7 +69,7 @@ pub async fn back_up(app: &App, named: Vec<Name>, full: bool, detach: bool) -> R
         }
     }
     let failed = outcomes.iter().find_map(|it| Some((it.service.as_str(), it.error.as_ref()?)));
-    match failed.or_else(|| Some(("the spec and secrets", snapshot.as_ref()?.as_ref().err()?))) {
+    match failed.or_else(|| Some(("the platform", snapshot.as_ref()?.as_ref().err()?))) {
         Some((what, error)) => {
             Err(failure(Exit::Paused, &format!("the backup of {what} failed: "), error).into())
         }

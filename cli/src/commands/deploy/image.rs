@@ -1,13 +1,15 @@
 //! Builds an app's image with this machine's Docker, and sends it to hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, RandomState};
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use muster_model::ids::Name;
 use muster_model::image::{LABEL_IMAGE, PushState};
-use muster_model::spec::{BuildSpec, Span};
+use muster_model::spec::{BuildSpec, Span, deployed_image};
 use tokio::process::Command;
 
 use crate::archive::image::Image;
@@ -23,6 +25,28 @@ use crate::output::clean;
 pub struct Built {
     pub image: Image,
     pub commit: Option<String>,
+    _tag: Option<Arc<BuildTag>>,
+}
+
+/// A tag that only one build has. Another build can move any other tag, and the containerd store then deletes the image.
+struct BuildTag(String);
+
+impl Drop for BuildTag {
+    fn drop(&mut self) {
+        std::process::Command::new("docker").args(["rmi", "--no-prune", &self.0]).output().ok();
+    }
+}
+
+/// An existing image for hosts of this architecture.
+pub async fn find(name: &str, architecture: &str) -> Result<Built> {
+    let image = Image::in_docker(name, Some(architecture)).await?;
+    if image.config.architecture != architecture {
+        let message =
+            format!("{name} is for {}, but the hosts are {architecture}", clean(&image.config.architecture));
+        let hint = format!("build or pull it with `--platform linux/{architecture}`");
+        return Err(Failure::new(Exit::Error, message).hint(hint).into());
+    }
+    Ok(Built { image, commit: None, _tag: None })
 }
 
 /// The one architecture of the hosts that may run an app.
@@ -49,16 +73,16 @@ pub async fn build(
 ) -> Result<Built> {
     let written = spec.context.as_deref().unwrap_or(".");
     let local = (!written.contains("://") && !written.starts_with("git@")).then(|| directory.join(written));
-    let id_file = tempfile::tempdir()?;
-    let id_path = id_file.path().join("id");
+    let tag = BuildTag(deployed_image(app, &format!("build-{:016x}", RandomState::new().hash_one(app))));
     let mut arguments = vec![
         "build".to_owned(),
         format!("--platform=linux/{architecture}"),
-        format!("--tag={}", muster_model::spec::deployed_image(app, "latest")),
+        format!("--tag={}", deployed_image(app, "latest")),
         // Hosts take this label for a name, so it must not be inherited.
         format!("--label={LABEL_IMAGE}="),
-        format!("--iidfile={}", id_path.display()),
+        format!("--tag={}", tag.0),
     ];
+    arguments.extend(docker::load_option().await);
     arguments.extend(
         spec.dockerfile
             .iter()
@@ -77,12 +101,10 @@ pub async fn build(
     };
     console.note(format!("Building {app}"));
     docker::run(console, app.as_str(), &arguments, None, |_| "nothing was deployed").await?;
-    // Another build may have moved the tag. But with the containerd store, some builders report an ID that Docker does not know.
-    let image = match Image::in_docker(std::fs::read_to_string(id_path)?.trim()).await {
-        Ok(image) => image,
-        Err(_) => Image::in_docker(&muster_model::spec::deployed_image(app, "latest")).await?,
-    };
-    Ok(Built { image, commit })
+    let found = find(&tag.0, architecture)
+        .await
+        .context("the build left no usable image in this machine's Docker")?;
+    Ok(Built { image: found.image, commit, _tag: Some(Arc::new(tag)) })
 }
 
 async fn commit(directory: &Path) -> Option<String> {

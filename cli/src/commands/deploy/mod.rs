@@ -6,13 +6,16 @@ mod project;
 mod rollout;
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use muster_model::ids::Name;
 use muster_model::image::volumes;
-use muster_model::spec::{BuildSpec, deployed_image};
-use muster_model::view::HistoryView;
-use muster_proto::control::{DeployRequest, DeployedImage};
+use muster_model::spec::{BuildSpec, Span, deployed_image};
+use muster_model::time::Timestamp;
+use muster_model::view::{DEPLOY_QUEUED, HistoryView};
+use muster_proto::control::{Changed, DeployRequest, DeployedImage};
+use muster_runtime::error_code;
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -21,20 +24,23 @@ use self::project::Project;
 use self::rollout::Rollout;
 use super::service::revisions;
 use crate::app::App;
-use crate::archive::image::Image;
 use crate::args::DeployArgs;
 use crate::client::{Client, PATIENCE, WATCHING};
 use crate::console::Console;
 use crate::exit::{self, Exit, Failure};
-use crate::output::clean;
+use crate::output::{Tone, clean};
+use crate::progress::Progress;
 
 /// Digits of an image's fingerprint in its tag. Docker's ID would not do: with BuildKit's attestations, each build has a new one.
 const TAG_LEN: usize = 12;
+const QUEUE_POLL: Duration = Duration::from_millis(500);
 
 pub async fn run(app: &App, args: &DeployArgs) -> Result<Exit> {
     let (client, console) = (app.client()?, &app.console);
     let (mut images, mut sent_bytes) = (BTreeMap::new(), 0);
-    for (name, history, built) in prepare(&client, console, args).await? {
+    let apps = prepare(&client, console, args).await?;
+    let began = apps.iter().filter_map(|(_, history, _)| history.at).min();
+    for (name, history, built) in apps {
         for path in
             history.mounts.iter().flat_map(|mounts| volumes::unmounted(&built.image.config.volumes, mounts))
         {
@@ -49,8 +55,13 @@ pub async fn run(app: &App, args: &DeployArgs) -> Result<Exit> {
         let commit = args.commit.clone().or(built.commit).unwrap_or_default();
         images.insert(name, DeployedImage { name: image, fingerprint: delivered.fingerprint, commit });
     }
-    let request = DeployRequest { caller: client.caller(), images: images.values().cloned().collect() };
-    let deployed = client.call(WATCHING, async |mut control| control.deploy(request.clone()).await).await?;
+    let request = DeployRequest {
+        caller: client.caller(),
+        images: images.values().cloned().collect(),
+        began: began.map_or(0, |at| at.0),
+        queue: !args.detach,
+    };
+    let deployed = start(&client, console, &request, args.timeout).await?;
     let mut rollout = Rollout::new(&client, console, images.into_keys(), deployed.index).await?;
     let ended = if args.detach { Ok(()) } else { rollout.follow(args.timeout).await };
     let revisions = rollout.into_revisions();
@@ -74,6 +85,26 @@ pub async fn run(app: &App, args: &DeployArgs) -> Result<Exit> {
     ended.and(told).map(|()| Exit::Ok)
 }
 
+/// Waits for the apps' running deploys and operations, and then starts this one.
+async fn start(
+    client: &Client,
+    console: &Console,
+    request: &DeployRequest,
+    timeout: Span,
+) -> Result<Changed> {
+    let (mut progress, deadline) =
+        (Progress::new(console), Instant::now() + Duration::from_millis(timeout.0.0));
+    loop {
+        match client.call(WATCHING, async |mut control| control.deploy(request.clone()).await).await {
+            Err(status) if error_code::name(&status) == DEPLOY_QUEUED && Instant::now() < deadline => {
+                progress.show(Timestamp(client.now_ms()), "queued", Tone::Plain, &clean(status.message()));
+                tokio::time::sleep(QUEUE_POLL).await;
+            }
+            result => return Ok(result?),
+        }
+    }
+}
+
 /// Checks every app before it builds any, and builds each distinct image once.
 async fn prepare(
     client: &Client,
@@ -81,9 +112,12 @@ async fn prepare(
     args: &DeployArgs,
 ) -> Result<Vec<(Name, HistoryView, Built)>> {
     if let Some(name) = &args.image {
-        let apps = histories(client, args.apps.iter()).await?;
-        let built = Built { image: Image::in_docker(name).await?, commit: None };
-        return Ok(apps.into_iter().map(|(app, history)| (app, history, built.clone())).collect());
+        let mut all = Vec::new();
+        for (app, history) in histories(client, args.apps.iter()).await? {
+            let built = image::find(name, image::architecture(&app, &history.hosts)?).await?;
+            all.push((app, history, built));
+        }
+        return Ok(all);
     }
     let (project, platform) =
         (Project::find(args.file.as_deref(), console.err_paint)?, client.context().platform);

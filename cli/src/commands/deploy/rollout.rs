@@ -27,6 +27,21 @@ const LOG_LINES: u32 = 60;
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// A pause from before the deploy ends within this time.
 const PAUSE_GRACE: Millis = Millis::seconds(3);
+/// After the rollout, members have this long to become ready: a replacement to start, or a restarted one to prove stable.
+const SETTLE: Duration = Duration::from_secs(45);
+
+/// How far the apps of a deploy are.
+#[derive(Default)]
+struct Standing {
+    /// An app has not rolled out its newest revision.
+    is_rolling: bool,
+    /// An app has returned to an earlier image.
+    is_reverted: bool,
+    /// The statements of a failed migration may still be running.
+    is_cancelling: bool,
+    unready: Vec<String>,
+    abandoned: Vec<String>,
+}
 
 pub struct Rollout<'a> {
     client: &'a Client,
@@ -62,21 +77,40 @@ impl<'a> Rollout<'a> {
 
     pub async fn follow(&mut self, timeout: Span) -> Result<()> {
         let deadline = Instant::now() + Duration::from_millis(timeout.0.0);
-        let mut began = None;
+        let (mut began, mut rolled_out) = (None, None);
         loop {
             let view = self.client.status(WATCHING).await?;
             let began = *began.get_or_insert(view.at);
             self.observe(&view).await;
-            let (is_rolled_out, is_reverted) = self.refresh().await?;
+            let standing = self.refresh().await?;
+            rolled_out = (!standing.is_rolling).then(|| rolled_out.unwrap_or_else(Instant::now));
+            let is_complete = !standing.is_rolling && standing.unready.is_empty();
+            let is_over = is_complete || rolled_out.is_some_and(|since| since.elapsed() >= SETTLE);
             let mut ours = view.operations.iter().filter(|one| self.revisions.contains_key(&one.service));
             let paused = ours
                 .find(|one| one.state == OperationState::NeedsOperator && view.at.since(began) > PAUSE_GRACE);
             let is_late = Instant::now() >= deadline;
             match paused {
-                _ if is_reverted && (is_rolled_out || is_late || paused.is_some()) => {
-                    return Err(self.rolled_back(&view, began, is_rolled_out).await?.into());
+                _ if standing.is_reverted
+                    && (is_over && !standing.is_cancelling || is_late || paused.is_some()) =>
+                {
+                    return Err(self
+                        .rolled_back(&view, began, is_complete, &standing.abandoned)
+                        .await?
+                        .into());
                 }
-                _ if is_rolled_out => return Ok(()),
+                _ if is_complete && !standing.is_reverted => return Ok(()),
+                _ if is_over && !standing.is_reverted => {
+                    let message = format!(
+                        "the image is not running on every member:\n  {}",
+                        standing.unready.join("\n  ")
+                    );
+                    let hint = "it stays deployed; see `muster status`, or return with `muster service rollback APP`";
+                    return Err(Failure::new(Exit::Paused, message)
+                        .code("deploy-incomplete")
+                        .hint(hint)
+                        .into());
+                }
                 Some(paused) => {
                     let failure = Failure::new(Exit::Paused, self.describe("is paused", paused, &view));
                     return Err(failure
@@ -94,14 +128,21 @@ impl<'a> Rollout<'a> {
                         .hint("follow it with `muster status --watch`")
                         .into());
                 }
-                None => tokio::time::sleep(POLL).await,
+                None => {}
             }
+            let cancelling =
+                standing.is_cancelling.then_some("cancelling the SQL statements that it left running");
+            if let Some(text) =
+                standing.unready.first().map(String::as_str).or(cancelling).filter(|_| !standing.is_rolling)
+            {
+                self.progress.show(view.at, "deploy", Tone::Plain, text);
+            }
+            tokio::time::sleep(POLL).await;
         }
     }
 
-    /// Whether all apps have rolled out their newest revision, and whether any has returned to an earlier image.
-    async fn refresh(&mut self) -> Result<(bool, bool)> {
-        let (mut is_rolled_out, mut is_reverted) = (true, false);
+    async fn refresh(&mut self) -> Result<Standing> {
+        let mut standing = Standing::default();
         for (app, ours) in &mut self.revisions {
             let history = revisions::fetch(self.client, app, WATCHING).await?;
             history
@@ -112,6 +153,9 @@ impl<'a> Rollout<'a> {
             if let Some(newer) =
                 history.revisions.first().filter(|newest| newest.image != ours.image && !ours.reverted)
             {
+                if was_rolled_out(self.client, app, ours, newer).await? {
+                    continue;
+                }
                 let message = format!(
                     "{} has given {app} another image meanwhile",
                     clean(newer.actor.as_deref().unwrap_or_default())
@@ -125,10 +169,13 @@ impl<'a> Rollout<'a> {
                     .hint(format!("deploy again, or run `muster service rollback {app}`"))
                     .into());
             }
-            is_rolled_out &= history.rolled_out;
-            is_reverted |= ours.reverted;
+            standing.is_rolling |= !history.rolled_out;
+            standing.is_reverted |= ours.reverted;
+            standing.is_cancelling |= history.cancelling;
+            standing.unready.extend(history.unready.iter().map(|text| clean(text)));
+            standing.abandoned.extend(history.abandoned.iter().map(|text| clean(text)));
         }
-        Ok((is_rolled_out, is_reverted))
+        Ok(standing)
     }
 
     async fn observe(&mut self, view: &PlatformView) {
@@ -160,6 +207,7 @@ impl<'a> Rollout<'a> {
         view: &PlatformView,
         began: Timestamp,
         is_complete: bool,
+        abandoned: &[String],
     ) -> Result<Failure> {
         let all = op::fetch(self.client, true).await?;
         let is_ours =
@@ -175,6 +223,7 @@ impl<'a> Rollout<'a> {
             }
             None => "the deploy was rolled back".to_owned(),
         };
+        let message = [&[message], abandoned].concat().join("\n  warning: ");
         let hint = match is_complete {
             true => "the previous version is serving; a migration that has run is not reverted",
             false => "the previous version is not fully restored yet; see `muster status`",
@@ -191,6 +240,24 @@ impl<'a> Rollout<'a> {
         let heading = format!("the deploy of {} {outcome}: {}", operation.service, clean(&operation.step));
         Vec::from_iter([heading].into_iter().chain(lines)).join("\n  ")
     }
+}
+
+/// Whether the rollout of a revision was complete when a queued deploy followed it.
+async fn was_rolled_out(
+    client: &Client,
+    app: &Name,
+    ours: &RevisionView,
+    next: &RevisionView,
+) -> Result<bool> {
+    let is_between = |one: &OperationView| one.ended > ours.at && one.ended <= next.at;
+    let all = op::fetch(client, true).await?;
+    Ok(next.revision == ours.revision.next()
+        && all.iter().any(|one| {
+            one.service == *app
+                && one.kind == "update"
+                && one.state == OperationState::Done
+                && is_between(one)
+        }))
 }
 
 /// The failed run of the app's job that started last.

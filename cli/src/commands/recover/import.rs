@@ -1,6 +1,7 @@
 //! Brings a snapshot's secrets, images and spec into an empty platform.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use muster_model::backup::{ImportStep, ImportView};
@@ -21,6 +22,8 @@ use crate::output::clean;
 
 /// Bytes of JSON in one call. A coordinator accepts messages of 1 MiB.
 const BATCH_BYTES: usize = 400 * 1024;
+/// How long the coordinators may take to restore the images.
+const IMAGES: Duration = Duration::from_secs(1_800);
 const NOT_PUSHED: &str = "images-not-pushed";
 pub const CONTINUE: &str = "then run the same command again to continue";
 
@@ -66,7 +69,7 @@ pub async fn run(client: &Client, console: &Console, recovery: &Recovery) -> Res
 
     console.note("Applying the spec");
     let mut pins = export.pins.clone();
-    pins.retain(|_, pin| matches!(pin.content, Content::Registry { .. }));
+    pins.retain(|_, pin| matches!(pin.content, Content::Registry { .. }) || recovery.has_image(&pin.content));
     let apply = ImportStep::Apply { spec, yaml: export.yaml.clone(), pins, hold: recovery.restored() };
     require_applicable(&call(client, &apply).await?)?;
     // Scheduled drills must not block a recovery.
@@ -99,17 +102,43 @@ fn require_applicable(checked: &ImportView) -> Result<()> {
     Ok(())
 }
 
-/// The apps whose deployed image no host has, each with that image.
-pub async fn undeployed(client: &Client) -> Result<BTreeMap<Name, String>> {
-    let absent = call(client, &ImportStep::Status).await?.absent;
-    Ok(absent.into_iter().filter_map(|image| Some((deployed_app(&image)?, image))).collect())
+/// Waits for the images that the coordinators restore. Returns the apps whose deployed image no host has then, each with that image.
+pub async fn undeployed(
+    client: &Client,
+    console: &Console,
+    recovery: &Recovery,
+) -> Result<BTreeMap<Name, String>> {
+    let (deadline, mut is_announced) = (Instant::now() + IMAGES, false);
+    loop {
+        let ImportView { absent, unrestored, .. } = call(client, &ImportStep::Status).await?;
+        let pins = recovery
+            .export
+            .pins
+            .values()
+            .filter(|pin| absent.contains(&pin.image) && recovery.has_image(&pin.content));
+        let results =
+            Vec::from_iter(pins.map(|pin| (&pin.image, pin.content.id().and_then(|id| unrestored.get(id)))));
+        if results.iter().all(|(_, failure)| failure.is_some()) || Instant::now() >= deadline {
+            for (image, failure) in results {
+                console.note(clean(&format!(
+                    "warning: {image}: {}",
+                    failure.map_or("its restore has not ended yet", String::as_str)
+                )));
+            }
+            return Ok(absent.into_iter().filter_map(|image| Some((deployed_app(&image)?, image))).collect());
+        }
+        if !std::mem::replace(&mut is_announced, true) {
+            console.note("Restoring the deployed images");
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }
 
 /// With `--detach`, because an app with volumes starts only after their restore.
 pub fn deploy_first(apps: &BTreeMap<Name, String>) -> Failure {
     let (names, images): (Vec<_>, Vec<_>) =
         apps.iter().map(|(app, image)| (app.as_str(), image.as_str())).unzip();
-    let message = format!("these deployed images were only on the lost hosts: {}", images.join(" "));
+    let message = format!("these deployed images were not restored from the backup: {}", images.join(" "));
     let hint = format!("run `muster deploy --detach {}`, {CONTINUE}", names.join(" "));
     Failure::new(Exit::Paused, message).code(NOT_PUSHED).hint(hint)
 }

@@ -138,7 +138,7 @@ async fn is_imported(client: &Client, recovery: &Recovery) -> Result<bool> {
 /// Restores the data, waits for the services, and reports.
 async fn finish(app: &App, client: &Client, recovery: &Recovery) -> Result<Exit> {
     let console = &app.console;
-    let undeployed = import::undeployed(client).await?;
+    let undeployed = import::undeployed(client, console, recovery).await?;
     let results = data::restore(client, console, recovery, &undeployed).await?;
     let view = client.status(PATIENCE).await?;
     let mut attempted = results.iter().filter(|(name, _)| !undeployed.contains_key(*name));

@@ -78,7 +78,7 @@ fn requirements(recovery: &Recovery) -> Vec<String> {
     let pushed = list(recovery.pushed_images());
     if !pushed.is_empty() {
         lines.push(format!(
-            "These images are in no registry, and you must deploy or push them again when asked: {pushed}"
+            "These images are in no registry or backup, and you must deploy or push them again when asked: {pushed}"
         ));
     }
     lines

@@ -43,6 +43,8 @@ pub struct Recovery {
     pub data: BTreeMap<Name, Data>,
     /// The repository has another address than the snapshot's spec says.
     pub is_moved: bool,
+    /// The fingerprints of the images that the repository holds.
+    images: BTreeSet<String>,
 }
 
 impl Recovery {
@@ -52,7 +54,7 @@ impl Recovery {
         empty: &[Name],
         read_only: bool,
     ) -> Result<Self> {
-        let Found { snapshot, ancestors, mut export, points } = found;
+        let Found { snapshot, ancestors, mut export, points, images } = found;
         if let Some(unknown) = empty.iter().find(|name| !points.contains_key(*name)) {
             let message = format!("--empty: the snapshot has no service `{unknown}` with data");
             return Err(Failure::new(Exit::Usage, message).into());
@@ -77,7 +79,7 @@ impl Recovery {
             let secret = ExportedSecret { value, details: Value::Null };
             export.secrets.insert(format!("{DECLARED_SECRET_PREFIX}{name}"), secret);
         }
-        Ok(Self { export, origin: RecoveryOrigin { ancestors, snapshot, read_only }, data, is_moved })
+        Ok(Self { export, origin: RecoveryOrigin { ancestors, snapshot, read_only }, data, is_moved, images })
     }
 
     /// Refuses to start a service empty only because its backups cannot be used.
@@ -100,11 +102,17 @@ impl Recovery {
         restored.map(|(name, _)| name.clone()).collect()
     }
 
+    /// Whether the repository holds this image.
+    pub fn has_image(&self, content: &Content) -> bool {
+        content.id().is_some_and(|id| self.images.contains(id))
+    }
+
     /// The images that were only on the lost hosts.
     pub fn pushed_images(&self) -> BTreeSet<String> {
         let pushed = self.export.pins.values().filter(|pin| {
             let name = Reference::parse(&pin.image);
             matches!(pin.content, Content::Local { .. })
+                && !self.has_image(&pin.content)
                 && name.own_name().is_none()
                 && (name.registry.is_none() || name.is_deployed())
         });

@@ -1,6 +1,6 @@
 //! Reads the backup repository without a platform: in a temporary container on this machine, or on the first server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::path::Path;
 use std::process::Stdio;
@@ -54,6 +54,9 @@ pub struct Found {
     pub export: PlatformExport,
     /// For each service with a backup method.
     pub points: BTreeMap<Name, Point>,
+    /// The fingerprints of its images that the repository holds.
+    #[serde(default)]
+    pub images: BTreeSet<String>,
 }
 
 /// The state to which a service can be restored.

@@ -179,7 +179,7 @@ pub enum ImportStep {
         spec: Box<PlatformSpec>,
         /// See [`PlatformExport::yaml`].
         yaml: String,
-        /// Pins of images in registries.
+        /// Pins of images in registries or in the repository.
         pins: BTreeMap<Name, Pin>,
         /// The services that must not start before their data is restored.
         hold: BTreeSet<Name>,
@@ -204,4 +204,7 @@ pub struct ImportView {
     pub images: BTreeSet<String>,
     /// The images that no host has: the pushed ones after a check, and the deployed ones of the apps in a status.
     pub absent: BTreeSet<String>,
+    /// In a status, by fingerprint: why an image could not be restored from the repository.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unrestored: BTreeMap<String, String>,
 }

@@ -142,7 +142,7 @@ impl fmt::Display for ImageProblem {
             ProblemCode::NotBuilt => {
                 f.write_str("no host has it; `muster image build` builds Muster's images, `muster image push` copies others")
             }
-            ProblemCode::NotPushed => f.write_str("no host has it; copy it there with `muster image push`"),
+            ProblemCode::NotPushed => f.write_str("no host has it; run `muster deploy` for an app with `build`, and otherwise `muster image push`"),
         }
     }
 }

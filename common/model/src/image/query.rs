@@ -24,6 +24,9 @@ pub enum ImageQuery {
         fingerprint: String,
         /// Digests of its uncompressed layers.
         layers: Vec<String>,
+        /// If not empty, only the images that were deployed for these apps count.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        apps: Vec<String>,
     },
     /// The available memory in MiB: `u32`. Agents of Muster 0.2 respond with an error.
     FreeMemory,

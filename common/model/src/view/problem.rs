@@ -75,6 +75,8 @@ pub enum ProblemType {
     EngineWarning,
     /// A repair that would discard acknowledged writes waits for the host that has them.
     RepairDeferred,
+    /// A deployed or pushed image is on fewer than two hosts.
+    ImageAtRisk,
     /// A type that only a newer version knows.
     #[serde(other)]
     Other,

@@ -9,6 +9,9 @@ use super::ChangeView;
 use crate::ids::{LogIndex, Name, Revision};
 use crate::time::Timestamp;
 
+/// The error code of a deploy that has to wait for its turn.
+pub const DEPLOY_QUEUED: &str = "deploy-queued";
+
 /// What created a revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(tag = "cause", rename_all = "snake_case")]
@@ -69,6 +72,18 @@ pub struct HistoryView {
     /// The paths at which an app's containers have a mount; absent before 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mounts: Option<Vec<String>>,
+    /// The coordinator's time, which orders concurrent deploys; absent before 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<Timestamp>,
+    /// Why the newest revision is not running in each slot in which it is not.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unready: Vec<String>,
+    /// Whether the SQL statements of a failed job or deploy are yet to be cancelled.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cancelling: bool,
+    /// Those that could not be cancelled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abandoned: Vec<String>,
 }
 
 /// What a rollback would do.

@@ -21,6 +21,7 @@ pub mod revisions;
 pub mod secrets;
 pub mod served;
 pub mod settings;
+pub mod soak;
 pub mod standby;
 pub mod survivability;
 pub mod upgrade;
@@ -202,7 +203,7 @@ pub fn needed_secrets(state: &State) -> Vec<String> {
         let OperationKind::Procedure(procedure) = &operation.kind else { return Vec::new() };
         rotate::to_make(procedure, &state.secrets)
     }));
-    names.extend(secrets::to_generate(state));
+    names.extend(secrets::to_generate(state).chain(backups::missing_image_key(state)));
     names.sort();
     names.dedup();
     names

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, Name, Revision};
 use muster_model::time::Timestamp;
 
-use super::{jobs, kind_of, policy_of};
+use super::{jobs, kind_of, policy_of, soak};
 use crate::state::{Member, Phase, Rendering, Service, State};
 
 /// Whether the service has such a revision. Jobs and sidecars have no rolling updates, and a stopped service starts at its
@@ -18,13 +18,12 @@ pub fn is_tracked(service: &Service) -> bool {
 /// The rendering of the newest revision with a ready member that has run for the soak time and that no operation is testing.
 #[must_use]
 pub fn serving<'a>(state: &'a State, name: &Name, now: Timestamp) -> Option<&'a Rendering> {
-    let soak = state.services.get(name)?.spec.update.soak.0;
     let awaited = state.holder(name).and_then(|(_, operation)| operation.awaited_member());
     let proven = |(id, row): (MemberId, &'a Member)| {
         let (rendering, seen) = row.rendering.as_ref().zip(row.observed.as_ref())?;
         let started = row.last_start.map_or(row.observed_at, |start| start.first_seen);
         let is_ready = row.started && seen.ready && seen.container_hash == rendering.container_hash;
-        (is_ready && awaited != Some(id) && now.since(started) >= soak).then_some(rendering)
+        (is_ready && awaited != Some(id) && now.since(started) >= soak::of(state, row)).then_some(rendering)
     };
     state.members_of(name).into_values().filter_map(proven).max_by_key(|rendering| rendering.revision)
 }

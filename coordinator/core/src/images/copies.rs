@@ -6,13 +6,14 @@ use muster_model::ids::HostId;
 use muster_model::image::pin::Content;
 use muster_model::image::reference::Reference;
 
+use super::holders::HostImage;
 use super::pulled::substitute;
 use super::{Survey, needs, of_copy, of_member};
 use crate::kinds::WRITER_IMAGE;
 use crate::state::State;
 
 /// One image on its way from host to host.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CopyOrder {
     /// The content.
     pub fingerprint: String,
@@ -25,9 +26,15 @@ pub struct CopyOrder {
 }
 
 /// Pinned content goes to the hosts of the members that need it; a registry's only if their pull fails. Muster's own images go to
-/// every host, so that a replacement member starts without waiting. Those that members wait for come first.
+/// every host, so that a replacement member starts without waiting. Deployed and pushed ones get
+/// spare copies. Those that members wait for come first.
 #[must_use]
 pub fn copies(state: &State, survey: &Survey) -> Vec<CopyOrder> {
+    orders(state, survey).into_iter().filter(|order| !order.from.is_empty()).collect()
+}
+
+/// The same, including the images that no host has.
+pub(super) fn orders(state: &State, survey: &Survey) -> Vec<CopyOrder> {
     // The name, its pin, the host, and the fingerprint that stands in for a digest.
     let mut wanted: Vec<(String, Content, &HostId, Option<&str>)> = Vec::new();
     for (id, member) in state.members.iter().filter(|(_, member)| member.is_planned()) {
@@ -37,6 +44,10 @@ pub fn copies(state: &State, survey: &Survey) -> Vec<CopyOrder> {
             let pulled = substitute(state, survey, &member.slot.service, one, host);
             wanted.push((one.image.clone(), one.content.clone(), host, pulled));
         }
+    }
+    for image in state.services.values().flat_map(HostImage::of) {
+        let hosts = image.wanted_on(state, survey).into_iter();
+        wanted.extend(hosts.map(|host| (image.name.to_owned(), image.content.clone(), host, None)));
     }
     let own = needs(state).into_iter().filter(|need| Reference::parse(&need.image).own_name().is_some());
     let writer = survey.named(WRITER_IMAGE).map(|content| (WRITER_IMAGE.to_owned(), content));
@@ -73,6 +84,5 @@ pub fn copies(state: &State, survey: &Survey) -> Vec<CopyOrder> {
             order.tags.insert(image);
         }
     }
-    orders.retain(|order| !order.from.is_empty());
     orders
 }

@@ -2,7 +2,9 @@
 //!
 //! The leader collects a [`Survey`] from the agents and queries registries through them; everything here is pure.
 
+pub mod backups;
 mod copies;
+pub mod holders;
 pub(crate) mod pinning;
 mod pulled;
 mod retained;
@@ -75,8 +77,11 @@ fn planned(state: &State, member: &Member, host: &HostId, rendering: &Rendering)
     let content = pinned.cloned().unwrap_or(Content::Unresolved { problem: None });
     let sources = match &content {
         Content::Registry { repository, .. } => sources(state, &state.spec()?.images, repository),
-        // A fingerprint covers one architecture; hosts of another one run their own image of that name.
-        Content::Local { architecture, .. } if *architecture != state.hosts.get(host)?.facts.architecture => {
+        // A fingerprint covers one architecture; hosts of another one run their own image of a pushed name.
+        Content::Local { architecture, .. }
+            if *architecture != state.hosts.get(host)?.facts.architecture
+                && !Reference::parse(&image).is_deployed() =>
+        {
             return None;
         }
         Content::Local { .. } | Content::Unresolved { .. } => Vec::new(),

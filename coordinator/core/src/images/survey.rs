@@ -82,13 +82,15 @@ impl Survey {
     /// Where `image` gets its content from, for a service that has `pinned` so far.
     ///
     /// A name without a registry may be a stranger's on Docker Hub. So an image that hosts have under it wins, and a service
-    /// that runs a pushed image never moves to Docker Hub's.
+    /// that runs a pushed image never moves to Docker Hub's. Only a deploy changes a deployed image.
     #[must_use]
     pub fn origin(&self, settings: &ImageSettings, image: &str, pinned: Option<&Content>) -> Origin {
         let name = Reference::parse(image);
         let missing = |code| Origin::Missing(ImageProblem::local(code));
         if name.is_deployed() {
-            return self.named(image).map_or_else(|| missing(ProblemCode::NotPushed), Origin::Known);
+            let content =
+                pinned.and_then(Content::id).map_or_else(|| self.named(image), |id| self.content(id));
+            return content.map_or_else(|| missing(ProblemCode::NotPushed), Origin::Known);
         }
         let repository = match (name.own_name(), &settings.registry) {
             (None, _) => Some(name.repository()),

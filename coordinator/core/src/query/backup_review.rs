@@ -80,6 +80,9 @@ pub(super) fn outdated_images(spec: &PlatformSpec) -> Option<String> {
     let archives_wal = |it: &ServiceSpec| it.is_backed_up() && method(it) == Some(Method::Postgres);
     let images = match Generation::of(spec)? {
         Generation::First => "0.2, which cannot restore every backup",
+        Generation::Second if spec.services.values().any(ServiceSpec::is_deployable) => {
+            "0.3, which do not save deployed images"
+        }
         Generation::Second if spec.services.values().any(archives_wal) => {
             "0.3, with which WAL archiving pauses PostgreSQL's commits every minute"
         }

@@ -209,7 +209,7 @@ pub fn platform(state: &State, now: Timestamp) -> Option<PlatformBackupView> {
         row.failure.as_ref().filter(|it| row.last.is_none() || now.since(it.since) >= PLATFORM_FAILED_AFTER);
     let failed = failed.map(|failure| BackupProblem {
         kind: ProblemKind::Failed,
-        text: format!("the platform's spec and secrets cannot be backed up: {}", describe(&failure.error)),
+        text: format!("{} cannot be backed up: {}", failure.subject(), describe(&failure.error)),
     });
     let age = row.last.as_ref().map(|last| now.since(last.at)).filter(|age| *age > PLATFORM_LATE_AFTER);
     let late = age.map(|age| BackupProblem {

@@ -3,11 +3,15 @@
 use std::collections::BTreeSet;
 
 use muster_model::ids::{Name, Revision};
+use muster_model::time::Timestamp;
 use muster_model::view::{ChangeView, HistoryView, RevisionView, RollbackView};
 
 use super::{catalog_review, dry_run};
+use crate::facts::backends::serves;
 use crate::facts::revisions::{differs, has_served, last_good};
-use crate::facts::served;
+use crate::facts::{served, service_facts, soak};
+use crate::kind::reason::slots_unfilled;
+use crate::kind::why_not_ready;
 use crate::model::rollback::Scope;
 use crate::placement::scheduler::not_allowed;
 use crate::reconcile::rollback_of;
@@ -15,7 +19,7 @@ use crate::state::{Host, OperationKind, Service, State};
 
 /// The revisions of a service that are recorded or stored.
 #[must_use]
-pub fn history(state: &State, name: &Name, row: &Service) -> HistoryView {
+pub fn history(state: &State, name: &Name, row: &Service, now: Timestamp) -> HistoryView {
     let all: BTreeSet<Revision> =
         row.history.revisions().chain(row.previous.keys().copied()).chain([row.revision]).collect();
     let hosts =
@@ -27,7 +31,25 @@ pub fn history(state: &State, name: &Name, row: &Service) -> HistoryView {
         deployable: row.spec.is_deployable(),
         hosts: hosts.map(|host| (host.name.clone(), host.facts.architecture.clone())).collect(),
         mounts: crate::kinds::mounted_paths(&row.spec),
+        at: Some(now),
+        unready: unready(state, name, row, now),
+        cancelling: state.statements.get(name).is_some_and(|cleanup| cleanup.remaining.is_none()),
+        abandoned: super::warnings::abandoned_statements(state, name).collect(),
     }
+}
+
+fn unready(state: &State, name: &Name, row: &Service, now: Timestamp) -> Vec<String> {
+    let Some(facts) = service_facts(state, name, now).filter(|_| !row.stopped) else { return Vec::new() };
+    let of_members = facts.members.iter().filter_map(|member| {
+        let stored = state.members.get(&member.member)?;
+        if !serves(state, stored) {
+            return Some(why_not_ready(&facts, member).to_string());
+        }
+        soak::is_unstable(stored, now)
+            .then(|| format!("{} exited less than {} ago", stored.slot, soak::AFTER_EXIT))
+    });
+    let (filled, slots) = (facts.members.len(), facts.slots);
+    of_members.chain((filled < slots as usize).then(|| slots_unfilled(filled, slots).to_string())).collect()
 }
 
 fn revision(row: &Service, revision: Revision) -> RevisionView {

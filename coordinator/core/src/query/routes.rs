@@ -40,8 +40,8 @@ fn exposure(platform: &PlatformSpec) -> Vec<String> {
         ));
         let all: Vec<_> = routes::served_by(platform, gateway).collect();
         for (service, route) in &all {
-            let port =
-                routes::target(&platform.services[*service], route.port).map_or(0, |target| target.port);
+            let port = routes::target(&platform.services[*service], route.port)
+                .map_or_else(|_| String::new(), |target| format!(":{}", target.port));
             let certificate =
                 match routes::certificate(settings, &route.host, all.iter().map(|(_, route)| *route)) {
                     RouteCertificate::Managed(CertificateIssuer::Acme) => "ACME certificate".to_owned(),
@@ -51,11 +51,7 @@ fn exposure(platform: &PlatformSpec) -> Vec<String> {
                     RouteCertificate::Own { secret } => format!("certificate from secret `{secret}`"),
                 };
             let notes: Vec<String> = std::iter::once(certificate).chain(restrictions(route)).collect();
-            lines.push(format!(
-                "{} -> {service}:{port} ({})",
-                routes::url(settings, route),
-                notes.join("; ")
-            ));
+            lines.push(format!("{} -> {service}{port} ({})", routes::url(settings, route), notes.join("; ")));
         }
     }
     lines

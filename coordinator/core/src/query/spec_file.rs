@@ -121,15 +121,23 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
     }
     if !options.before_format_5 {
         corrections::complete_standbys(&mut expanded.spec, options.present, upgrade_members);
-    } else if let Some((name, _)) = expanded.spec.services.iter().find(|(_, it)| has_short_interval(it)) {
+    } else if let Some((name, (field, what))) =
+        expanded.spec.services.iter().find_map(|(name, it)| Some((name, field_of_format_5(it)?)))
+    {
         let (path, message) = (
-            format!("services.{name}.standby.every"),
-            "less than 10s requires that all coordinators run this version",
+            format!("services.{name}.{field}"),
+            format!("{what} requires that all coordinators run this version"),
         );
         return Err(vec![expanded.places.diagnostic(&path, message, "run `muster upgrade` first")]);
     }
     corrections::complete(&mut expanded.spec, options.present, upgrade_members);
     super::drill_schedules::entries::complete(expanded)
+}
+
+/// A field that a coordinator of 0.3 would misread, and what is new about it.
+fn field_of_format_5(service: &ServiceSpec) -> Option<(&'static str, &'static str)> {
+    let interval = has_short_interval(service).then_some(("standby.every", "less than 10s"));
+    interval.or_else(|| service.update.strategy.map(|_| ("update.strategy", "a strategy")))
 }
 
 fn has_short_interval(service: &ServiceSpec) -> bool {

@@ -17,7 +17,14 @@ pub fn of<'a>(state: &'a State, name: &'a Name) -> impl Iterator<Item = (&'a Mem
 
 /// One line for each warning of one service.
 pub fn lines<'a>(state: &'a State, name: &'a Name) -> impl Iterator<Item = String> {
-    of(state, name).map(|(member, warning)| line(state, member, warning))
+    let of_members = of(state, name).map(|(member, warning)| line(state, member, warning));
+    of_members.chain(abandoned_statements(state, name)).chain(crate::images::holders::shortage(state, name))
+}
+
+/// What a failed job or deploy of an app has left running.
+pub fn abandoned_statements<'a>(state: &'a State, app: &'a Name) -> impl Iterator<Item = String> {
+    let remaining = state.statements.get(app).into_iter().flat_map(|row| row.remaining.iter().flatten());
+    remaining.map(move |why| format!("a job or deploy of {app} was stopped, but {why}"))
 }
 
 pub fn line(state: &State, member: &Member, warning: &Reason) -> String {

@@ -1,14 +1,16 @@
 //! What the loss of hosts would do to every service now: predicted from the placement and from what runs.
 
 use muster_model::ids::{HostId, Name};
+use muster_model::image::supply_command;
 use muster_model::time::Timestamp;
 use muster_model::view::{CoordinatorView, LossView, WhatIfView};
 
 use crate::facts::survivability;
 use crate::facts::{brake, kind_of, layout_of, policy_of, service_facts};
+use crate::images::holders::HostImage;
 use crate::kind::{MemberFacts, REPLACE_DATA_AFTER};
 use crate::placement::scheduler::choose;
-use crate::state::{Liveness, Service, State};
+use crate::state::{Host, Liveness, Service, State};
 
 /// The services that operators wrote, and the coordinators, without these hosts.
 #[must_use]
@@ -28,6 +30,9 @@ pub fn hosts_down(
         let mut loss = loss(state, &after, name, row, hosts, now)?;
         super::standby::adjust(&mut loss, &after, hosts, has_quorum, now);
         super::standby::adjust_for_leases(&mut loss, &after, has_quorum);
+        if after.hosts.values().any(Host::is_up) {
+            adjust_for_image(&mut loss, &after, row, hosts);
+        }
         if let Some(why) = super::entry::loss(state, name, hosts, has_quorum).filter(|_| loss.reads) {
             loss.why = why;
         }
@@ -38,6 +43,25 @@ pub fn hosts_down(
         services: services.collect(),
         control_plane: control_plane(&lost, coordinators),
     }
+}
+
+/// No member can be replaced, and no standby can take over, without the image.
+fn adjust_for_image(loss: &mut LossView, after: &State, row: &Service, hosts: &[HostId]) {
+    let loses_all = after.members_of(&loss.service).values().all(|(_, member)| hosts.contains(&member.host));
+    let was_there =
+        |image: &HostImage<'_>| hosts.iter().filter_map(|id| after.hosts.get(id)).any(|it| image.is_on(it));
+    let Some(image) = HostImage::of(row).next().filter(|it| loses_all && was_there(it) && it.is_lost(after))
+    else {
+        return;
+    };
+    (loss.writes, loss.reads, loss.moves, loss.bears_another) = (false, false, false, false);
+    "no other host has its image".clone_into(&mut loss.why);
+    let is_saved =
+        after.platform_backup.last.as_ref().is_some_and(|it| it.images.contains(image.fingerprint));
+    loss.repair = match is_saved {
+        true => "when the host returns, or once its image is restored from the backup".to_owned(),
+        false => format!("when the host returns, or after `{}`", supply_command(image.name)),
+    };
 }
 
 /// Coordinators alone are lost: nothing happens to services.
@@ -172,7 +196,11 @@ fn repair(after: &State, name: &Name, row: &Service, hosts: &[HostId], needs_wor
         return "when the host returns, or after `muster op continue`".to_owned();
     }
     if !layout.has_data && row.spec.replace_after.is_none_or(|span| span.0.0 == 0) {
-        return "elsewhere, at once".to_owned();
+        let mut targets =
+            lost.iter().filter_map(|slot| after.hosts.get(&choose(after, name, &layout, *slot).ok()?.host));
+        let has_image = HostImage::of(row).next().is_none_or(|image| targets.all(|host| image.is_on(host)));
+        return if has_image { "elsewhere, at once" } else { "elsewhere, once its image is copied" }
+            .to_owned();
     }
     let span = row.spec.replace_after.map_or(REPLACE_DATA_AFTER, |span| span.0);
     format!("elsewhere, after {span}")

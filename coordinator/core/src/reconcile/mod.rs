@@ -87,6 +87,7 @@ pub const ALL: &[(&str, Reconciler)] = &[
     ("start", Reconciler::Times(members::start::start)),
     ("traffic", Reconciler::Times(members::traffic::traffic)),
     ("jobs", Reconciler::Times(jobs::jobs)),
+    ("statements", Reconciler::Times(jobs::statements::statements)),
     ("backups", Reconciler::Times(backups::backups)),
     // Before `operate`, so that a cancellation makes the step that would inject the fault stale.
     ("drills", Reconciler::Times(drill_schedule::drills)),

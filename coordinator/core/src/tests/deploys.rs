@@ -20,7 +20,7 @@ use crate::state::OperationKind;
 use crate::state::command::{Command, CommandKind};
 use crate::state::format::{decode_command, decode_state, encode_command, encode_state};
 
-const SPEC: &str = "muster: 1\nplatform: demo\nservices:
+pub const SPEC: &str = "muster: 1\nplatform: demo\nservices:
   edge: { kind: gateway }
   worker: { kind: app, build: ., update: { deadline: 20s } }
   web:
@@ -32,24 +32,25 @@ const SPEC: &str = "muster: 1\nplatform: demo\nservices:
     routes: [{ host: shop.example.com, port: 3000 }]
 ";
 
-fn apply(world: &mut World, yaml: &str) {
+pub fn apply(world: &mut World, yaml: &str) {
     let options = Options { present: world.state.spec().map(AsRef::as_ref), ..Options::default() };
     let spec = Arc::new(parse_with(yaml, &options).unwrap().spec);
     world.must(CommandKind::ApplySpec { spec, yaml: yaml.into(), at: None });
 }
 
-fn deploy(world: &mut World, web: &str, worker: &str) {
+pub fn deploy(world: &mut World, web: &str, worker: &str) {
     let pin = |image: &str| Pin {
         image: image.to_owned(),
         content: Content::Local { fingerprint: image.to_owned(), architecture: "amd64".to_owned() },
     };
     let pins = BTreeMap::from([(name("web"), pin(web)), (name("worker"), pin(worker))]);
-    world.must(CommandKind::Deploy { pins, commits: BTreeMap::new() });
+    world.must(CommandKind::Deploy { pins, commits: BTreeMap::new(), began: None });
 }
 
-fn settle(world: &mut World, image: &str) {
+pub fn settle(world: &mut World, image: &str) {
     world.run_until("both apps have the image", |state| {
-        let is_done = |app| revisions::history(state, &name(app), &state.services[&name(app)]).rolled_out;
+        let is_done =
+            |app| revisions::history(state, &name(app), &state.services[&name(app)], state.at).rolled_out;
         is_at(state, "web", image, 2)
             && is_at(state, "worker", image, 1)
             && is_done("web")
@@ -57,7 +58,7 @@ fn settle(world: &mut World, image: &str) {
     });
 }
 
-fn deployed() -> World {
+pub fn deployed() -> World {
     let mut world = World::for_apps(3);
     apply(&mut world, SPEC);
     world.rounds(30);
@@ -253,7 +254,7 @@ fn stored_deploys_and_grants_are_read() {
     let pins = [(name("web"), Pin { image: "deploy.invalid/web:03".to_owned(), content })].into();
     let commands = [
         CommandKind::Grant { name: name("ci"), key_digest: "01".to_owned(), grant },
-        CommandKind::Deploy { pins, commits: [(name("web"), "abc".to_owned())].into() },
+        CommandKind::Deploy { pins, commits: [(name("web"), "abc".to_owned())].into(), began: None },
         CommandKind::StartOperation {
             service: name("web"),
             kind: OperationKind::RollbackTo { revision: Revision(2), scope: Scope::Image },
@@ -272,7 +273,7 @@ fn stored_deploys_and_grants_are_read() {
     let bytes = committed(&fixture("state-4-deploys.json"), || encode_state(&world.state));
     let state = decode_state(&bytes).unwrap();
     assert!(encode_state(&state) == bytes && state.grants.len() == 1);
-    let deploy = &revisions::history(&state, &name("web"), &state.services["web"]).revisions[1];
+    let deploy = &revisions::history(&state, &name("web"), &state.services["web"], state.at).revisions[1];
     assert_eq!(
         (deploy.actor.as_deref(), deploy.commit.as_deref(), deploy.reverted),
         (Some("admin ada"), Some("abc"), true)

@@ -17,6 +17,7 @@ mod compat;
 mod connections;
 mod corrections;
 mod dependencies;
+mod deploy_faults;
 mod deploys;
 mod drill_formats;
 mod drill_steps;
@@ -407,6 +408,9 @@ impl World {
                     }
                     false => TaskOutcome::Done { answer: "accepted".to_owned() },
                 }
+            }
+            (TaskKind::Exec { argv }, None) if argv.concat().contains("pg_terminate_backend") => {
+                TaskOutcome::Done { answer: if self.refusing { "[42]" } else { "[]" }.to_owned() }
             }
             (TaskKind::FreeSpace, _) if self.refusing => {
                 TaskOutcome::Refused { why: "another member leads: does not hold".to_owned() }

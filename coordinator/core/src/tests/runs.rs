@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::{MemberId, OperationId};
 use muster_model::plan::MemberPlan;
+use muster_model::time::Timestamp;
 use muster_model::view::ServiceView;
 use serde_json::Value;
 
@@ -28,6 +29,8 @@ pub struct Programs {
     pub exit: Option<i64>,
     /// Every run that started: its member, service and image.
     pub runs: Vec<(MemberId, String, String)>,
+    /// Members whose containers have exited so often, and whether they are running again.
+    pub exits: BTreeMap<MemberId, (u32, bool)>,
     /// The backup containers.
     pub backups: super::backup_reports::Containers,
 }
@@ -36,6 +39,10 @@ impl Programs {
     /// Completes what an agent sees of a member that is to run.
     pub fn see(&mut self, member: &MemberPlan, mut seen: Observed) -> Observed {
         self.backups.see(member, &mut seen);
+        if let Some(&(restarts, running)) = self.exits.get(&member.member) {
+            let started_at = running.then(|| Timestamp(1 + u64::from(restarts)));
+            seen = Observed { restarts, running, ready: running, started_at, ..seen };
+        }
         let files = &member.rendered.files;
         if let Some(id) =
             files.iter().find(|file| self.gateways_report && file.path == "/muster/configuration-id")

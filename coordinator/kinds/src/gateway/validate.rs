@@ -311,7 +311,7 @@ fn targets(
         let field = if problem.path.is_empty() { "service" } else { &problem.path };
         Problem { path: format!("forward_auth.{field}"), ..problem }
     });
-    own.err().into_iter().chain(auth).collect()
+    own.err().filter(|_| route.redirect.is_none() || route.port.is_some()).into_iter().chain(auth).collect()
 }
 
 fn auth_target(

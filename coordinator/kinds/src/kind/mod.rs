@@ -41,6 +41,7 @@ pub mod routing;
 pub mod settings;
 pub(crate) mod settings_schema;
 pub mod setup;
+pub mod statements;
 pub mod tls;
 pub mod versions;
 pub mod watchdog;

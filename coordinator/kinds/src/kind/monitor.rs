@@ -9,6 +9,7 @@ use muster_model::time::{Millis, Timestamp};
 use muster_state::model::findings::Usage;
 
 use super::parts::MIB;
+use super::statements::Sessions;
 use super::{MemberFacts, Problem, ServiceFacts, UpdateStep};
 
 /// The name of [`Monitor::probe`].
@@ -34,6 +35,11 @@ pub trait Monitor: Sync {
     /// A member's warnings. Each change is an entry of the Raft log, so numbers must be rounded.
     fn warnings(&self, _status: &MemberStatus) -> Vec<Reason> {
         Vec::new()
+    }
+
+    /// The sessions of an SQL server.
+    fn sessions(&self) -> Option<Sessions> {
+        None
     }
 
     /// The exact size of a member's data, if it is known.

@@ -11,6 +11,7 @@ use super::Mariadb;
 use super::settings::{Mode, Settings};
 use crate::kind::monitor::{Monitor, PROBE, age, name};
 use crate::kind::parts;
+use crate::kind::statements::Sessions;
 
 /// Returns the oldest [`Statement`] of at least 10 s, if there is one. Of its text, only a known keyword leaves the server.
 const QUERY: &str = include_str!("monitor.sql");
@@ -40,6 +41,19 @@ impl Monitor for Mariadb {
         (Settings::of(spec).mode == Mode::Ha).then(|| {
             let argv = CLIENT.split(' ').chain(["--execute", QUERY]).map(str::to_owned).collect();
             parts::probe(PROBE, 10_000, 5_000, Ask::Exec { argv })
+        })
+    }
+
+    fn sessions(&self) -> Option<Sessions> {
+        Some(Sessions {
+            python: "python3",
+            client: CLIENT
+                .split(' ')
+                .chain(["--init-command=SET SESSION wsrep_sync_wait = 0", "--execute"])
+                .collect(),
+            list: "SELECT JSON_ARRAY(id, user, host, time) FROM information_schema.processlist \
+                   WHERE command IN ('Query', 'Execute', 'Bulk_execute')",
+            kill: "KILL CONNECTION {}",
         })
     }
 

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use super::Postgres;
 use crate::kind::monitor::{Monitor, PROBE, age, doubling, name};
 use crate::kind::parts::{self, MIB};
+use crate::kind::statements::Sessions;
 
 /// Returns one [`Report`] on a primary, and nothing on a replica. Only a superuser sees when a transaction started.
 const QUERY: &str = include_str!("monitor.sql");
@@ -84,6 +85,17 @@ impl Monitor for Postgres {
     fn probe(&self, _service: &Name, _spec: &ServiceSpec) -> Option<ProbeSpec> {
         let argv = PSQL.into_iter().chain(["-c", QUERY]).map(str::to_owned).collect();
         Some(parts::probe(PROBE, 15_000, 5_000, Ask::Exec { argv }))
+    }
+
+    fn sessions(&self) -> Option<Sessions> {
+        Some(Sessions {
+            python: "/opt/patroni/bin/python",
+            client: PSQL.into_iter().chain(["-c"]).collect(),
+            list: "SELECT json_build_array(pid, usename, host(client_addr) || ':' || client_port, \
+                   extract(epoch FROM now() - query_start)) FROM pg_stat_activity \
+                   WHERE backend_type = 'client backend' AND state = 'active' AND client_addr IS NOT NULL",
+            kill: "SELECT pg_terminate_backend({})",
+        })
     }
 
     fn warnings(&self, status: &MemberStatus) -> Vec<Reason> {

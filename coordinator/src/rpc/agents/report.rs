@@ -4,6 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use muster_core::state::State;
+use muster_core::state::format::FORMAT_5;
 use muster_model::ids::HostId;
 use muster_model::observed::{Condition, Report};
 use muster_model::plan::ANSWER_LEN_MAX;
@@ -38,6 +39,7 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
     cut(&mut facts, NAME_LEN_MAX);
     report.facts = serde_json::from_value(facts)?;
     report.facts.images.truncate(IMAGES_MAX);
+    limit_fingerprints(&mut report, state);
     limit_kept_data(&mut report, state);
     report.facts.features.truncate(super::FEATURES_MAX);
     report.facts.shut_out.truncate(SHUT_OUT_MAX);
@@ -51,10 +53,15 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
     Ok(report)
 }
 
+/// A coordinator of 0.3 would not store them, and an incomplete list would report images as lost.
+fn limit_fingerprints(report: &mut Report, state: &State) {
+    report.facts.fingerprints.take_if(|all| all.len() > IMAGES_MAX || state.format < FORMAT_5);
+}
+
 /// A coordinator of 0.3 would not store the volumes.
 fn limit_kept_data(report: &mut Report, state: &State) {
     use muster_model::plan::{KEPT_VOLUMES_MAX, QUARANTINED_MAX};
-    let is_stored = state.format >= muster_core::state::format::FORMAT_5;
+    let is_stored = state.format >= FORMAT_5;
     report.facts.quarantine.truncate(QUARANTINED_MAX);
     report.facts.unmounted.truncate(if is_stored { QUARANTINED_MAX } else { 0 });
     for found in &mut report.facts.quarantine {

@@ -48,6 +48,7 @@ impl Controls {
 
     pub(super) async fn layers_on_hosts(
         &self,
+        apps: Vec<String>,
         request: pb::ImageLayersRequest,
     ) -> Result<Response<pb::ImageLayersReply>, Status> {
         self.must_lead()?;
@@ -59,7 +60,7 @@ impl Controls {
         }
         let state = self.read().await?;
         let hosts = hosts(&state, &request.hosts)?;
-        let query = ImageQuery::Layers { fingerprint: request.fingerprint, layers: request.layers };
+        let query = ImageQuery::Layers { fingerprint: request.fingerprint, layers: request.layers, apps };
         let counts =
             futures::future::join_all(hosts.iter().map(|(id, _)| self.layers_on(&state, id, &query))).await;
         let present =
@@ -84,11 +85,13 @@ impl Controls {
         &self,
         actor: String,
         owner: Option<String>,
+        apps: Vec<String>,
         request: pb::BeginImageRequest,
     ) -> Result<Response<pb::ImageUpload>, Status> {
         self.must_lead()?;
         let state = self.read().await?;
-        let mut order = judged(&state, owner, request)?;
+        let mut order = judged(&state, owner, apps, request)?;
+        self.parts.pushes.admit(&order, self.parts.clock.monotonic()).map_err(Status::resource_exhausted)?;
         if let Purpose::Build(build) = &mut order.purpose {
             add_logins(&self.parts, &state, build).map_err(Status::invalid_argument)?;
         }
@@ -170,7 +173,12 @@ impl Controls {
 }
 
 /// An order that is within all limits.
-fn judged(state: &State, owner: Option<String>, request: pb::BeginImageRequest) -> Result<Order, Status> {
+fn judged(
+    state: &State,
+    owner: Option<String>,
+    apps: Vec<String>,
+    request: pb::BeginImageRequest,
+) -> Result<Order, Status> {
     let wrong = |why: String| Err(Status::invalid_argument(why));
     if owner.is_some() && (!request.layered || request.build.is_some()) {
         return Err(Status::permission_denied(
@@ -213,7 +221,7 @@ fn judged(state: &State, owner: Option<String>, request: pb::BeginImageRequest) 
             check_build_arguments(&arguments).map_err(Status::invalid_argument)?;
             Purpose::Build(ImageBuild { arguments, no_cache, needs })
         }
-        None if request.layered => Purpose::Layers { owner },
+        None if request.layered => Purpose::Layers { owner, apps },
         None => Purpose::Push,
     };
     Ok(Order {

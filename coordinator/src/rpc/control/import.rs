@@ -97,6 +97,9 @@ impl Controls {
         if !images.is_empty() {
             self.must_lead()?;
             let found = survey(&self.parts, state, images.clone(), SURVEY).await;
+            if found.0.is_empty() {
+                return Err(Status::unavailable("no host has listed its images"));
+            }
             images.retain(|image| found.named(image).is_none());
         }
         Ok(images)
@@ -157,6 +160,7 @@ fn progress(state: &State) -> ImportView {
     ImportView {
         has_services: !state.services.is_empty(),
         origin: state.platform_backup.recovered.clone(),
+        unrestored: state.platform_backup.unrestored.clone(),
         held: state
             .held
             .iter()

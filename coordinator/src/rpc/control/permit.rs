@@ -66,6 +66,11 @@ impl Permit {
         self.limit.is_some()
     }
 
+    /// A deployer's apps; empty for any other role.
+    pub fn apps(&self) -> Vec<String> {
+        self.limit.iter().flat_map(|(apps, _)| apps).map(Name::to_string).collect()
+    }
+
     pub fn covers(&self, service: &Name) -> bool {
         self.limit.as_ref().is_none_or(|(apps, state)| {
             let root = state.root(service);

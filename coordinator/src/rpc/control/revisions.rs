@@ -8,13 +8,14 @@ use muster_core::model::rollback::Scope;
 use muster_core::query::revisions;
 use muster_core::reconcile::rollback_refusal;
 use muster_core::state::command::CommandKind;
-use muster_core::state::format::FORMAT_4;
+use muster_core::state::format::{FORMAT_4, FORMAT_5};
 use muster_core::state::{OperationKind, Service, State};
 use muster_model::ids::{Name, Revision};
 use muster_model::image::pin::Content;
 use muster_model::image::query::Pin;
 use muster_model::spec::deployed_app;
-use muster_model::view::RollbackView;
+use muster_model::time::Timestamp;
+use muster_model::view::{DEPLOY_QUEUED, RollbackView};
 use muster_proto::control as pb;
 use muster_runtime::identity::Role;
 use tonic::{Request, Response, Status};
@@ -49,6 +50,8 @@ impl Controls {
             .iter()
             .map(|image| app_of(&state, &permit, image))
             .collect::<Result<Vec<_>, _>>()?;
+        apps.iter().try_for_each(|app| require_turn(&state, app, request.queue))?;
+        let began = (request.began != 0 && state.format >= FORMAT_5).then_some(Timestamp(request.began));
         let found =
             survey(&self.parts, &state, request.images.iter().map(|it| it.name.clone()).collect(), SURVEY)
                 .await;
@@ -58,7 +61,11 @@ impl Controls {
             commits.extend((!image.commit.is_empty()).then_some((app, image.commit)));
         }
         let reply = self
-            .propose(permit.identity.to_string(), request.caller, CommandKind::Deploy { pins, commits })
+            .propose(
+                permit.identity.to_string(),
+                request.caller,
+                CommandKind::Deploy { pins, commits, began },
+            )
             .await?;
         self.wake_updates(&state).await;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
@@ -70,7 +77,7 @@ impl Controls {
     ) -> Result<Response<pb::View>, Status> {
         let (permit, state) = (self.permit(&request).await?, self.read().await?);
         let (service, row) = service_of(&state, &permit, &request.get_ref().service)?;
-        Ok(view(&revisions::history(&state, &service, row)))
+        Ok(view(&revisions::history(&state, &service, row, self.now(&state))))
     }
 
     pub(super) async fn preview_rollback(
@@ -138,13 +145,29 @@ fn app_of(state: &State, permit: &Permit, image: &pb::DeployedImage) -> Result<N
     let app = deployed_app(&image.name)
         .ok_or_else(|| permit.refuse(&format!("deploy the image {}", image.name)))?;
     service_of(state, permit, app.as_str())?;
-    Controls::refuse_busy(state, &app)?;
     if image.commit.len() > COMMIT_LEN_MAX || !image.commit.chars().all(|c| c.is_ascii_graphic()) {
         return Err(Status::invalid_argument(format!(
             "commit: at most {COMMIT_LEN_MAX} ASCII characters, without spaces"
         )));
     }
     Ok(app)
+}
+
+/// A paused operation, or the rollout of an `apply`, may be waiting for this very deploy, which therefore does not wait for them.
+fn require_turn(state: &State, app: &Name, queue: bool) -> Result<(), Status> {
+    let is_deploying = state.services.get(app).is_some_and(|row| row.history.deploy(row.revision).is_some());
+    let running = state.holder(app).filter(|(_, it)| it.needs_operator.is_none() && !it.is_housekeeping());
+    match running.filter(|(_, it)| queue && (is_deploying || !it.kind.is_rollout())) {
+        Some((id, operation)) => {
+            let text = format!(
+                "waiting for operation {id} ({} of {app}): {}",
+                operation.kind.title(),
+                operation.status
+            );
+            Err(errors::refused_as(DEPLOY_QUEUED, text))
+        }
+        None => Controls::refuse_busy(state, app),
+    }
 }
 
 /// The name must stand for the fingerprint on some host, or a deployer could run another service's image.

@@ -10,7 +10,8 @@ use muster_model::spec::ServiceSpec;
 
 use super::revisions;
 use super::{
-    Refusal, event, job, platform, reason, refusals, security, traffic, unfit, unknown, volume_copy,
+    Refusal, event, job, platform, reason, refusals, security, statements, traffic, unfit, unknown,
+    volume_copy,
 };
 use crate::model::rollback::Scope;
 use crate::state::command::{Act, LogMeta, NewBlock, Rejected};
@@ -59,6 +60,7 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::Clear { revision } => service(state, name).map(|row| row.clear(*revision)),
         Act::Backup(change) => super::backups::change(state, name, change, meta),
         Act::Job(change) => job::change(state, name, change, meta),
+        Act::Statements(change) => statements::change(state, name, change, meta),
         Act::Render { member, rendering } => render(state, name, *member, rendering),
         Act::Pend { member: id, rendering } => {
             member(state, name, *id).map(|row| row.pending.clone_from(rendering))
@@ -205,6 +207,11 @@ fn forget(state: &mut State, name: &Name, meta: LogMeta) -> Result<(), Refusal> 
     if state.members.of(name).next().is_some() {
         return Err(unfit(&refusals::service_not_empty(name)));
     }
+    // The job of `muster run` is removed without ending its run.
+    if let Some(since) = state.services.get(name).and_then(|row| Some(row.job.run.as_ref()?.requested)) {
+        statements::request(state, name, since);
+    }
+    statements::remove(state, name);
     let row = state.services.remove(name).ok_or_else(|| unknown("service", name))?;
     for (_, task) in row.fences.values().filter_map(|fence| fence.asked.as_ref()) {
         state.tasks.remove(task);

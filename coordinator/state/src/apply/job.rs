@@ -16,7 +16,7 @@ pub fn request(state: &mut State, name: &Name, meta: LogMeta) -> Result<(), Refu
 pub fn change(state: &mut State, name: &Name, change: &JobChange, meta: LogMeta) -> Result<(), Refusal> {
     let service = state.services.get_mut(name).ok_or_else(|| unknown("service", name))?;
     let (job, no_run) = (&mut service.job, || unfit(&refusals::job_not_running(name)));
-    let mut stopped = None;
+    let (mut stopped, mut failed_since) = (None, None);
     let text = match change {
         JobChange::Request(_) if job.run.is_some() => {
             return Err(unfit(&refusals::job_already_running(name)));
@@ -48,6 +48,8 @@ pub fn change(state: &mut State, name: &Name, change: &JobChange, meta: LogMeta)
             let run = job.run.take().ok_or_else(no_run)?;
             if end.is_success() {
                 job.passed = run.release;
+            } else {
+                failed_since = run.member.map(|_| run.requested);
             }
             job.last = Some(JobResult { run: job.runs, trigger: run.trigger, at: meta.at, end: end.clone() });
             stopped = run.member;
@@ -62,6 +64,9 @@ pub fn change(state: &mut State, name: &Name, change: &JobChange, meta: LogMeta)
     service.version = meta.index;
     if let Some(member) = stopped {
         stop(state, member);
+    }
+    if let Some(since) = failed_since {
+        super::statements::request(state, name, since);
     }
     if let Some(text) = text {
         event(state, meta, name.as_str(), &text);

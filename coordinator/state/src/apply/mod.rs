@@ -30,6 +30,7 @@ mod refusals;
 mod revisions;
 mod route_secrets;
 mod security;
+mod statements;
 mod summary;
 mod swap;
 mod traffic;
@@ -125,7 +126,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::PinImage { service, revision, replaces, pin } => {
             images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?;
         }
-        Kind::Deploy { pins, commits } => revisions::deploy(state, pins, commits, meta)?,
+        Kind::Deploy { pins, commits, began } => revisions::deploy(state, pins, commits, *began, meta)?,
         Kind::Grant { key_digest, grant, .. } => security::grant(state, key_digest, grant),
         Kind::RecordPull(pulled) => images::record_pull(state, pulled)?,
         Kind::RaiseFormat { to } => raise_format(state, *to, meta),

@@ -14,7 +14,7 @@ use super::{
 use crate::model::drill::{DrillProgress, DrillStep};
 use crate::model::procedure::{OPERATORS_WORD, ProcedureProgress};
 use crate::state::command::{Act, Advance, LogMeta, Rejected, TaskDraft, Verb};
-use crate::state::format::FORMAT_4;
+use crate::state::format::{FORMAT_4, FORMAT_5};
 use crate::state::{
     DrillReport, OPERATIONS_KEPT, Operation, OperationKind, Outcome, State, Step, SwapStep, TaskRow,
     restarted_key,
@@ -106,6 +106,8 @@ pub fn start(
 /// Whether a paused operation gives way to a new one of this kind.
 fn may_yield(state: &State, service: &Name, kind: &OperationKind, holder: &Operation) -> bool {
     match &holder.kind {
+        OperationKind::Upgrade(_) | OperationKind::Remove | OperationKind::Drill(_) => false,
+        _ if *kind == OperationKind::Remove && state.format >= FORMAT_5 => true,
         OperationKind::Update | OperationKind::Procedure(_) => takes_place(state, service, kind),
         // The platform restarts members for a change of the spec. A coordinator of 0.1 would refuse this.
         OperationKind::Restart { .. } if holder.actor == PLATFORM && state.pins_images() => {
@@ -118,11 +120,7 @@ fn may_yield(state: &State, service: &Name, kind: &OperationKind, holder: &Opera
         OperationKind::Restore(_) | OperationKind::Recall { .. } => *kind == OperationKind::Remove,
 
         OperationKind::Stop => matches!(kind, OperationKind::Start | OperationKind::Remove),
-        OperationKind::Upgrade(_)
-        | OperationKind::Replace { .. }
-        | OperationKind::Start
-        | OperationKind::Remove
-        | OperationKind::Drill(_) => false,
+        OperationKind::Replace { .. } | OperationKind::Start => false,
     }
 }
 

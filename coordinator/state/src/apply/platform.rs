@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use muster_model::ids::{LogIndex, Name, Revision};
-use muster_model::spec::{PlatformSpec, SPEC_FORMAT, ServiceSpec};
+use muster_model::spec::{PlatformSpec, SPEC_FORMAT, ServiceSpec, deployed_app};
 
 use super::{Refusal, event, reason, refusals, unfit};
 use crate::model::{claims, program};
 use crate::state::command::{LogMeta, Rejected};
 use crate::state::format;
+use crate::state::format::FORMAT_5;
 use crate::state::{JobState, PREVIOUS_KEPT, Pins, Platform, Removal, Service, State};
 
 pub fn init(state: &mut State, id: &str, name: &Name, meta: LogMeta) -> Result<(), Refusal> {
@@ -100,9 +101,29 @@ pub fn apply_spec(
             }
         }
     }
-    event(state, meta, "platform", &reason::spec_applied(spec.services.len()));
+    note_change(state, (&before, spec), !yaml.is_empty(), meta);
     super::notifications::prune(state);
     Ok(())
+}
+
+/// A deploy gets an event for each of its apps, and any other change one for the platform.
+fn note_change(
+    state: &mut State,
+    (before, spec): (&PlatformSpec, &PlatformSpec),
+    has_file: bool,
+    meta: LogMeta,
+) {
+    let deployed = spec.services.iter().filter_map(|(name, new)| {
+        let image = new.image().filter(|image| deployed_app(image).is_some())?;
+        (before.services.get(name)?.image() != Some(image)).then_some((name, image))
+    });
+    let deployed = Vec::from_iter(deployed.filter(|_| !has_file && state.format >= FORMAT_5));
+    if deployed.is_empty() {
+        event(state, meta, "platform", &reason::spec_applied(spec.services.len()));
+    }
+    for (name, image) in deployed {
+        event(state, meta, name.as_str(), &reason::deploy_started(image));
+    }
 }
 
 /// Removes a service that a manifest no longer adds. The spec retains every such service that has data.

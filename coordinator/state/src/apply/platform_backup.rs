@@ -7,11 +7,13 @@ use super::{Refusal, event, security, unfit};
 use crate::state::State;
 use crate::state::command::LogMeta;
 use crate::state::platform_backup::{
-    FOREIGN_REPOSITORY, Import, PlatformBackup, PlatformBackupChange, PlatformFailure, saved_passphrase,
+    FOREIGN_REPOSITORY, IMAGE_NOT_SAVED, Import, PlatformBackup, PlatformBackupChange, PlatformFailure,
+    saved_passphrase,
 };
 
 muster_model::reasons! {
     "platform-snapshot-failed" fn failed(error: &str) => "cannot save the spec and the secrets to the backup repository: {error}";
+    "platform-image-not-saved" fn image_failed(error: &str) => "cannot save a deployed image to the backup repository: {error}";
     "platform-snapshot-saved" fn saved(snapshot: &str) => "the spec and the secrets are saved in the backup repository (snapshot {snapshot})";
     "platform-snapshot-outdated" fn outdated() => "the spec names another backup repository now";
     "platform-snapshot-no-repository" fn no_repository() => "the spec has no `backup:` section";
@@ -23,6 +25,7 @@ pub fn change(state: &mut State, change: &PlatformBackupChange, meta: LogMeta) -
     let present = state.spec().and_then(|spec| spec.backup.as_ref()).map(|backup| &backup.repository);
     match change {
         PlatformBackupChange::Import(part) => return import(state, part, meta),
+        PlatformBackupChange::Unrestored(all) => state.platform_backup.unrestored.clone_from(all),
         PlatformBackupChange::Request if present.is_none() => return Err(unfit(&no_repository())),
         PlatformBackupChange::Request => state.platform_backup.requests += 1,
         PlatformBackupChange::Saved { repository, .. } | PlatformBackupChange::Failed { repository, .. }
@@ -47,6 +50,7 @@ pub fn change(state: &mut State, change: &PlatformBackupChange, meta: LogMeta) -
 /// The line for the audit log.
 pub fn summary(change: &PlatformBackupChange) -> String {
     match change {
+        PlatformBackupChange::Unrestored(_) => "record a restore of images".to_owned(),
         PlatformBackupChange::Request => "request a platform snapshot".to_owned(),
         PlatformBackupChange::Saved { .. } | PlatformBackupChange::Failed { .. } => {
             "record a platform snapshot".to_owned()
@@ -77,7 +81,9 @@ fn fail(state: &mut State, error: &BackupError, requests: u64, meta: LogMeta) {
     row.failure = Some(PlatformFailure { error: error.clone(), since, requests });
     row.superseded |= error.code == FOREIGN_REPOSITORY;
     if is_news {
-        event(state, meta, "platform", &failed(&error.message));
+        let text =
+            if error.code == IMAGE_NOT_SAVED { image_failed(&error.message) } else { failed(&error.message) };
+        event(state, meta, "platform", &text);
     }
 }
 

@@ -72,6 +72,7 @@ muster_model::reasons! {
         "rolled back to an earlier spec, as revision {revision}";
     "member-removed" fn member_removed(member: MemberId, host: &str) => "member {member} removed from {host}";
     "platform-created" fn platform_created(platform: &Name) => "platform {platform} created";
+    "deploy-started" fn deploy_started(image: &str) => "deploying {image}";
     "spec-applied" fn spec_applied(services: usize) => "spec applied: {services} services";
     "scheduling-changed" fn scheduling_changed(scheduling: &str) => "scheduling is now {scheduling}";
     "service-created" fn service_created(kind: &Name) => "service of kind {kind} created";

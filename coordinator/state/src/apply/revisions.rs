@@ -5,13 +5,19 @@ use std::sync::Arc;
 
 use muster_model::ids::{LogIndex, Name, Revision};
 use muster_model::image::query::Pin;
+use muster_model::time::Timestamp;
 use muster_model::view::RevisionCause;
 
 use super::{PLATFORM, Refusal, claims, event, images, platform, reason, refusals, unfit, unknown};
 use crate::model::rollback::Scope;
 use crate::state::command::{Command, CommandKind, LogMeta, Rejected};
-use crate::state::format::FORMAT_4;
+use crate::state::format::{FORMAT_4, FORMAT_5};
 use crate::state::{Creation, RevisionRecord, State};
+
+muster_model::reasons! {
+    "deploy-outdated" fn outdated(app: &Name) =>
+        "a deploy that started after this one has already updated {app}; nothing was changed: to replace it, deploy again";
+}
 
 /// Records the revisions that a command has created.
 pub fn record(state: &mut State, command: &Command, meta: LogMeta) {
@@ -34,11 +40,16 @@ pub fn deploy(
     state: &mut State,
     pins: &BTreeMap<Name, Pin>,
     commits: &BTreeMap<Name, String>,
+    began: Option<Timestamp>,
     meta: LogMeta,
 ) -> Result<(), Refusal> {
     let mut spec = (**state.spec().ok_or(Rejected::NotInitialised)?).clone();
     let mut changed = BTreeMap::new();
+    let began = (state.format >= FORMAT_5).then(|| began.unwrap_or(meta.at).min(meta.at));
     for (name, pin) in pins {
+        if state.services.get(name).is_some_and(|row| row.history.deploy_began > began) {
+            return Err(unfit(&outdated(name)));
+        }
         let app = spec
             .services
             .get_mut(name)
@@ -51,7 +62,7 @@ pub fn deploy(
     }
     images::apply_spec(state, (&Arc::new(spec), &Arc::from(""), None), &changed, meta)?;
     for (name, row) in state.services.iter_mut().filter(|(name, _)| pins.contains_key(*name)) {
-        (row.held, row.version) = (None, meta.index);
+        (row.held, row.version, row.history.deploy_began) = (None, meta.index, began);
         row.history.next = Some((RevisionCause::Deploy, commits.get(name).cloned()));
     }
     Ok(())
@@ -64,9 +75,13 @@ pub fn undo_deploy(
     to: Revision,
     meta: LogMeta,
 ) -> Result<(), Refusal> {
-    let is_current =
-        state.services.get(name).is_some_and(|row| row.history.deploy(row.revision) == Some(deploy));
-    if is_current { roll_back(state, name, Some(to), Scope::Image, meta) } else { Ok(()) }
+    let current = state.services.get(name).filter(|row| row.history.deploy(row.revision) == Some(deploy));
+    let Some(since) = current.and_then(|row| Some(row.history.get(row.revision)?.created.as_ref()?.at))
+    else {
+        return Ok(());
+    };
+    super::statements::request(state, name, since);
+    roll_back(state, name, Some(to), Scope::Image, meta)
 }
 
 /// Makes an earlier revision's spec the newest revision, also in the platform's spec; by default the previous one's.

@@ -85,6 +85,8 @@ pub enum Act {
     },
     /// Changes the runs of a job.
     Job(JobChange),
+    /// Advances the cancellation of the app's abandoned statements. Only in state format 5.
+    Statements(super::CleanupChange),
     /// Changes the service's backups.
     Backup(super::BackupChange),
     /// Gives a member a rendering that needs no new container (or its first one).

@@ -122,7 +122,10 @@ impl State {
             let mut fences = self.services.values().flat_map(|service| service.fences.values());
             let has_owner = match task.operation {
                 Some(owner) => self.operations.get(&owner).is_some_and(|op| op.outcome.is_none()),
-                None => fences.any(|fence| fence.asked.as_ref().is_some_and(|(_, asked)| asked == id)),
+                None => {
+                    fences.any(|fence| fence.asked.as_ref().is_some_and(|(_, asked)| asked == id))
+                        || self.statements.values().any(|cleanup| cleanup.tasks.contains(id))
+                }
             };
             if !has_owner {
                 found.push(Violation(format!("task {id} belongs to no running operation")));

@@ -188,6 +188,9 @@ pub enum CommandKind {
         pins: BTreeMap<Name, Pin>,
         /// The commit that each was built from, if known.
         commits: BTreeMap<Name, String>,
+        /// When the command started, before its build; absent = now. Only in state format 5.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        began: Option<Timestamp>,
     },
     /// Sets the limits of a deployer's key. Only in state format 4.
     Grant {

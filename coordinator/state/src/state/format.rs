@@ -16,7 +16,11 @@ pub const HISTORY: &[(u32, &str)] = &[
         "outages, file revisions, served revisions, lineage origins, backup warnings, setup ledgers, corrections, \
          impaired hosts, volume copies, entry points, deploys, deployers, revision history, notifications",
     ),
-    (FORMAT_5, "failover limits, waits after an outage, successors of copies, writes left behind"),
+    (
+        FORMAT_5,
+        "failover limits, waits after an outage, successors of copies, writes left behind, the order of deploys, \
+         abandoned statements, blue-green updates, the images on hosts and in backups",
+    ),
 ];
 
 /// The format that `Init` sets in every version. A new platform raises it in its next entry. In an upgrade, the leader raises it

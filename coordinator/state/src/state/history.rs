@@ -41,6 +41,9 @@ pub struct RevisionRecord {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     records: Arc<BTreeMap<Revision, RevisionRecord>>,
+    /// When the command of the latest deploy started, even if it changed nothing. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deploy_began: Option<Timestamp>,
     /// The cause and commit of a revision that the entry being applied has created. Absent between entries.
     #[serde(skip)]
     pub(crate) next: Option<(RevisionCause, Option<String>)>,

@@ -28,6 +28,7 @@ mod reply;
 mod route_secrets;
 mod security;
 mod service;
+mod statements;
 mod swap;
 mod upgrade;
 mod volume_copy;
@@ -76,6 +77,7 @@ pub use service::{
     ChildOrder, PREVIOUS_KEPT, RECORD_LEN_MAX, RECORDS_MAX, Removal, SERVED_IMAGE, SERVED_REVISION, Served,
     Service, ServiceParent, restarted_key,
 };
+pub use statements::{CleanupChange, StatementCleanup};
 pub use swap::{Addition, INCOMPLETE_DATA, RestoreSpec, Staged, SwapChange, SwapStep};
 pub use upgrade::{REHEARSAL, Rehearsal, UPGRADE_IMAGE, UpgradeSpec, UpgradeStep};
 pub use volume_copy::{CopyLease, LastPass, VolumeCopy};
@@ -157,6 +159,9 @@ pub struct State {
     /// The takeovers that left writes behind and have not been dismissed, by the member that was replaced. Only in state format 5.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left_behind: BTreeMap<MemberId, LeftBehind>,
+    /// The apps whose abandoned statements are being cancelled. Only in state format 5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub statements: BTreeMap<Name, StatementCleanup>,
     /// What each host is still to delete from its quarantine.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub purges: BTreeMap<HostId, BTreeSet<muster_model::plan::Purge>>,

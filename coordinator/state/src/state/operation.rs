@@ -319,7 +319,7 @@ pub struct TaskRow {
     pub host: HostId,
     /// What is done.
     pub task: Task,
-    /// Whose it is; absent for the task of a fence.
+    /// Whose it is; absent for the task of a fence or of a [`super::StatementCleanup`].
     pub operation: Option<OperationId>,
     /// The answer, once it came.
     pub answer: Option<(Timestamp, TaskOutcome)>,

@@ -12,6 +12,8 @@ use super::{CertificateNote, RouteSecret, SecretRow, ServiceBackups, State};
 
 /// The error code for a repository that another platform writes to.
 pub const FOREIGN_REPOSITORY: &str = "foreign-repository";
+/// The error code for a deployed image that could not be saved. The spec and the secrets were.
+pub const IMAGE_NOT_SAVED: &str = "image-not-saved";
 
 /// What is known about the snapshots in the spec's repository. A change of the repository resets it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +33,9 @@ pub struct PlatformBackup {
     /// Present if this platform was created by `muster recover`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovered: Option<RecoveryOrigin>,
+    /// By fingerprint: why an image that no host has could not be restored. Only in state format 5.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unrestored: BTreeMap<String, String>,
 }
 
 /// A saved snapshot.
@@ -47,6 +52,9 @@ pub struct PlatformSnapshot {
     pub keys: BTreeSet<Name>,
     /// [`PlatformBackup::requests`] when its content was read.
     pub requests: u64,
+    /// The fingerprints of its deployed images that are in the repository. Only in state format 5.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub images: BTreeSet<String>,
 }
 
 /// A failed attempt to save a snapshot.
@@ -59,6 +67,18 @@ pub struct PlatformFailure {
     pub since: Timestamp,
     /// [`PlatformBackup::requests`] at the last attempt.
     pub requests: u64,
+}
+
+impl PlatformFailure {
+    /// What was not saved.
+    #[must_use]
+    pub fn subject(&self) -> &'static str {
+        if self.error.code == IMAGE_NOT_SAVED {
+            "a deployed image"
+        } else {
+            "the platform's spec and secrets"
+        }
+    }
 }
 
 /// What is stored about a gateway's secret besides its value.
@@ -108,6 +128,8 @@ pub enum PlatformBackupChange {
     },
     /// Imports a part of another platform's snapshot. Refused once there are services.
     Import(Import),
+    /// Sets [`PlatformBackup::unrestored`].
+    Unrestored(BTreeMap<String, String>),
 }
 
 /// The secret that holds the passphrase of the last snapshot. After an operator sets another one, this one re-keys the

@@ -15,7 +15,11 @@ pub fn first() -> Vec<Example> {
         commit: "abc".into(),
     };
     vec![
-        Example::of(DeployRequest { caller: caller.clone(), images: vec![image] }),
+        Example::of(DeployRequest {
+            caller: caller.clone(),
+            images: vec![image],
+            ..DeployRequest::default()
+        }),
         Example::of(HistoryRequest { service: "web".into() }),
         Example::of(RollbackRequest {
             caller,
@@ -32,4 +36,8 @@ pub fn first() -> Vec<Example> {
             ..Default::default()
         }),
     ]
+}
+
+pub fn second() -> Vec<Example> {
+    vec![Example::of(DeployRequest { began: 1_000, queue: true, ..DeployRequest::default() })]
 }

@@ -17,3 +17,7 @@ pub fn first() -> Vec<Example> {
         Example::of(ImageOffer { layered: true, restricted: true, ..ImageOffer::default() }),
     ]
 }
+
+pub fn second() -> Vec<Example> {
+    vec![Example::of(ImageOffer { apps: vec!["web".into()], ..ImageOffer::default() })]
+}

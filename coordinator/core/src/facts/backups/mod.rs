@@ -13,15 +13,18 @@ use std::collections::BTreeSet;
 
 use muster_model::backup::{Archive, Order, OrderReport, Report, Work};
 use muster_model::ids::{MemberId, Name};
+use muster_model::spec::BACKUP_SERVICE;
 use muster_model::time::{Millis, Timestamp};
 
 use super::backends::serves;
 use super::{kind_of, restore, service_facts};
 use crate::kind::Child;
+use crate::kind::parts::known_name;
 use crate::kinds;
-use crate::model::backup::{BACKUP_ROLE, Method, REPORT_FACT, VERIFY_ROLE, WorkerNeed};
+use crate::kinds::backup::images::Generation;
+use crate::model::backup::{BACKUP_ROLE, Method, REPORT_FACT, VERIFY_ROLE, WorkerNeed, key_secret};
 use crate::state::format::FORMAT_4;
-use crate::state::{BackupRun, Host, Lineage, Member, Operation, PauseStep, State};
+use crate::state::{BackupRun, Host, Lineage, Member, Operation, PauseStep, Service, State};
 
 /// How long an app member may take to be ready again after a backup.
 const RESTART_PATIENCE: Millis = Millis::seconds(180);
@@ -149,4 +152,17 @@ pub fn warnings<'a>(state: &State, all: impl IntoIterator<Item = &'a String>) ->
     let mut seen = BTreeSet::new();
     let distinct = all.into_iter().filter(|text| state.format >= FORMAT_4 && seen.insert(*text));
     distinct.take(WARNINGS_MAX).cloned().collect()
+}
+
+/// The apps with `build`, if the platform's backup images can store theirs.
+pub fn apps_with_images(state: &State) -> impl Iterator<Item = (&Name, &Service)> {
+    let is_able = state.spec().and_then(|spec| Generation::of(spec)) == Some(Generation::Current);
+    state.services.iter().filter(move |(_, row)| is_able && row.spec.is_deployable())
+}
+
+/// The secret that encrypts those images, if it is yet to be generated.
+#[must_use]
+pub fn missing_image_key(state: &State) -> Option<String> {
+    let key = apps_with_images(state).next().map(|_| key_secret(&known_name(BACKUP_SERVICE)));
+    key.filter(|key| !state.secrets.contains_key(key))
 }

@@ -1,4 +1,4 @@
-//! The problems of backups, standby volumes, drills and certificates.
+//! The problems of backups, standby volumes, images, drills and certificates.
 
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{
@@ -6,6 +6,7 @@ use muster_model::view::{
 };
 
 use super::hosts;
+use crate::images::holders;
 use crate::query::certificates;
 use crate::query::metrics::Outside;
 use crate::state::State;
@@ -19,6 +20,17 @@ pub fn all(state: &State, view: &PlatformView, outside: &Outside) -> Vec<Problem
     for service in &view.services {
         let name = service.name.as_str();
         problems.extend(service.backup.as_ref().and_then(|it| backup("backup", name, &it.problems)));
+        problems.extend(holders::shortage(state, &service.name).map(|detail| {
+            let summary = format!("the image of {name} is on too few hosts");
+            let problem = ProblemView::new(
+                ProblemType::ImageAtRisk,
+                "image",
+                name,
+                summary,
+                "muster image ls".to_owned(),
+            );
+            ProblemView { details: vec![detail], ..problem }
+        }));
         problems.extend(service.standby.iter().find(|standby| standby.stale).map(|standby| {
             let summary = format!("the standby copy of {} is outdated", standby.slot);
             let target = state

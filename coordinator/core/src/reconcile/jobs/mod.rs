@@ -3,6 +3,7 @@
 mod launch;
 pub mod one_off;
 mod reason;
+pub mod statements;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::reason::Reason;
@@ -11,7 +12,7 @@ use muster_model::view::Scheduling;
 
 use self::launch::launch;
 use super::fenced;
-use crate::facts::{jobs, prerequisites};
+use crate::facts::{jobs, prerequisites, soak};
 use crate::kind::prerequisites::JobPolicy;
 use crate::kinds::JOB_EXIT;
 use crate::state::command::{Act, Command};
@@ -111,7 +112,11 @@ impl Job<'_> {
             (None, None) if is_cancelled || !member.started => abort(RunEnd::Cancelled),
             (None, None) if self.is_overdue(member) => abort(RunEnd::TimedOut { after: self.policy.timeout }),
             (None, None) => {
-                let seen = member.observed.as_ref().filter(|_| member.last_start.is_none() && starts_late);
+                let seen = member.observed.as_ref().filter(|_| member.last_start.is_none());
+                let seen = seen.filter(|seen| {
+                    let cannot_start = seen.restarts >= soak::RESTARTS_MAX && !seen.detail.is_empty();
+                    starts_late || cannot_start && run.trigger == Trigger::Rollout
+                });
                 seen.map_or_else(Vec::new, |seen| abort(RunEnd::NotStarted { why: seen.detail.clone() }))
             }
         }

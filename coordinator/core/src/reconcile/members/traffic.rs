@@ -82,7 +82,7 @@ fn next(state: &State, service: &Service, id: MemberId, member: &Member, now: Ti
     let retire = |why: String| Some(Act::Retire { member: id, why, destroy: false, lost: false });
     let change = |change| Some(Act::Drain { member: id, change });
     if member.phase == Phase::Incoming {
-        return if is_needed(state, id, member) {
+        return if is_needed(state, member) {
             None
         } else {
             retire("its update no longer needs it".to_owned())
@@ -105,18 +105,23 @@ fn next(state: &State, service: &Service, id: MemberId, member: &Member, now: Ti
     }
 }
 
-/// Whether an update waits for this incoming member. One that has failed is kept for its log, unless its host is unavailable or
+/// Whether an update waits for the incoming members. They are kept after a failure, for their logs, unless a host is unavailable or
 /// the replacement of a lost member needs its capacity.
-fn is_needed(state: &State, id: MemberId, member: &Member) -> bool {
+fn is_needed(state: &State, member: &Member) -> bool {
     let name = &member.slot.service;
     let works = |row: &Member| state.hosts.get(&row.host).is_some_and(Host::works);
     let lacks_host = |row: &Member| {
         !works(row)
             && placed_layout(state, name).is_some_and(|it| choose(state, name, &it, row.slot.index).is_err())
     };
-    let is_kept = || works(member) && !state.members_of(name).values().any(|(_, row)| lacks_host(row));
+    let incoming = || state.members.of(name).filter(|(_, row)| row.phase == Phase::Incoming);
+    let is_kept = || {
+        incoming().all(|(_, row)| works(row))
+            && !state.members_of(name).values().any(|(_, row)| lacks_host(row))
+    };
     state.holder(name).is_some_and(|(_, update)| {
-        update.awaited_member() == Some(id) && (update.needs_operator.is_none() || is_kept())
+        incoming().any(|(id, _)| update.awaited_member() == Some(id))
+            && (update.needs_operator.is_none() || is_kept())
     })
 }
 

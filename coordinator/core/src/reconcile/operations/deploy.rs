@@ -1,18 +1,15 @@
 //! What distinguishes the rollout of a deploy: its apps share their migrations, and all are rolled back if one fails.
 
-use muster_model::ids::{LogIndex, Name};
+use muster_model::ids::{LogIndex, MemberId, Name};
 use muster_model::reason::Reason;
 
 use super::reason::update as reason;
 use super::step::Turn;
-use crate::facts::{prerequisites, revisions};
+use crate::facts::{prerequisites, revisions, soak};
 use crate::model::rollback::Scope;
 use crate::reconcile::members::dependencies::{due_jobs, unmet};
-use crate::state::Service;
 use crate::state::command::{Act, Advance};
-
-/// A new member that has been restarted this often is not given the rest of its deadline.
-const RESTARTS_MAX: u32 = 3;
+use crate::state::{Member, Service};
 
 /// The deploy that this operation rolls out.
 fn deploy_of(turn: &Turn<'_>) -> Option<LogIndex> {
@@ -41,19 +38,35 @@ pub fn undo(turn: &Turn<'_>) -> Option<Vec<(Name, Vec<Act>)>> {
     acts.iter().any(|(name, _)| *name == turn.operation.service).then_some(acts)
 }
 
-/// Fails the deploy early if its new member keeps exiting, or its container cannot be created.
+/// The members with the deploy's image: this app's, and those of its other apps that no operation watches any more.
+fn new_members<'a>(turn: &Turn<'a>) -> Vec<(MemberId, &'a Member)> {
+    let state = turn.state;
+    let watched = deploy_of(turn).into_iter().flat_map(|deploy| apps(turn, deploy));
+    let watched = watched.filter(|(name, _)| state.holder(name).is_none_or(|(id, _)| id == turn.id));
+    let members = watched.flat_map(|(name, row)| {
+        state.members.of(name).filter(|(_, member)| {
+            let is_newest = member.rendering.as_ref().is_some_and(|it| it.revision == row.revision);
+            is_newest && member.is_planned() && member.started && member.pending.is_none()
+        })
+    });
+    members.collect()
+}
+
+/// Fails the deploy early if one of its members keeps exiting, or a container cannot be created.
 pub fn crash_loop(turn: &Turn<'_>) -> Option<Advance> {
-    deploy_of(turn)?;
-    let member = turn
-        .state
-        .members
-        .get(&turn.operation.awaited_member()?)
-        .filter(|member| member.pending.is_none())?;
-    let is_newest =
-        member.rendering.as_ref()?.revision == turn.state.services.get(&member.slot.service)?.revision;
-    let seen = if member.is_missing() { member.observed.as_ref() } else { member.seen() };
-    let seen = seen.filter(|seen| is_newest && !seen.running && seen.restarts >= RESTARTS_MAX)?;
-    Some(turn.fail(&reason::crash_loop(&member.slot, &seen.detail)))
+    new_members(turn).into_iter().find_map(|(id, member)| {
+        let seen = if member.is_missing() { member.observed.as_ref() } else { member.seen() };
+        let seen = seen.filter(|seen| !seen.running && seen.restarts >= soak::RESTARTS_MAX)?;
+        let failed = turn.fail(&reason::crash_loop(&member.slot, &seen.detail));
+        Some(Advance { result: turn.evidence_of(Some(id)), ..failed })
+    })
+}
+
+/// Holds the deploy while a member that has passed its soak has exited since. It ends as stable, or as a [`crash_loop`].
+pub fn unstable_member(turn: &Turn<'_>) -> Option<Reason> {
+    let (_, member) =
+        new_members(turn).into_iter().find(|(_, member)| soak::is_unstable(member, turn.now))?;
+    Some(reason::unstable(&member.slot, soak::AFTER_EXIT))
 }
 
 /// Waits for the migration of another app of the deploy, unless that one is waiting for the deploy itself.

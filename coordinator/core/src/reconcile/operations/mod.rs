@@ -2,6 +2,7 @@
 
 mod check;
 mod confirm;
+mod container;
 mod deploy;
 pub(super) mod drill;
 pub(super) mod drill_report;

@@ -11,11 +11,11 @@ use super::reason::{step as reason, update};
 use super::replace::COPY_SPAN;
 use super::step::{Turn, gets_revision};
 use super::{
-    check, confirm, deploy, drill, host_loss, prepare, procedure, redundancy, replace, restart, rollout,
-    stop, surge, switchover,
+    check, confirm, container, deploy, drill, host_loss, prepare, procedure, redundancy, replace, restart,
+    rollout, stop, surge, switchover,
 };
 use crate::apply::apply;
-use crate::facts::{jobs, kind_of, prerequisites, service_facts, settings};
+use crate::facts::{jobs, kind_of, prerequisites, service_facts, settings, soak};
 use crate::kind::parts::title;
 use crate::kind::reason::{host_down, host_in_maintenance, not_caught_up, not_ready, not_running};
 use crate::kind::{Kind, MemberFacts, ServiceFacts, UpdateStep, others_tell, why_not_ready};
@@ -333,6 +333,9 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
     if let ControlFlow::Break(wait) = surge::await_departures(turn, facts.name) {
         return wait;
     }
+    if let Some(why) = deploy::unstable_member(turn) {
+        return turn.show(&why);
+    }
     let crossed = crossed(turn.state, facts, kind);
     if let Some(why) = crossed.filter(|_| turn.operation.kind == OperationKind::Update) {
         return Some(turn.fail(&update::version_refused(why)));
@@ -352,6 +355,7 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
         UpdateStep::Recreate(member) if host_loss::is_starting(turn, member) => {
             turn.show(&why_not_ready(facts, facts.members.iter().find(|it| it.member == member)?))
         }
+        UpdateStep::Recreate(_) if let ControlFlow::Break(next) = surge::begin_blue_green(turn) => next,
         UpdateStep::Fail(why) => {
             let mut next = turn.fail(&why);
             if let Some(pause) = &mut next.needs_operator {
@@ -380,9 +384,9 @@ fn renew(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member: Mem
         |row: &Member| row.pending.is_some() && row.observed.as_ref().is_none_or(|seen| seen.running);
     let starts_first =
         turn.state.members.get(&member).is_some_and(may_serve) && surge::starts_first(turn.state, member);
-    let no_room = match starts_first.then(|| surge::begin(turn, member)) {
+    let no_room = match starts_first.then(|| surge::begin(turn, &[member])) {
         Some(Ok(next)) => return next,
-        Some(Err(why)) => Some(why),
+        Some(Err(why)) => Some(update::no_room_beside(&turn.state.members.get(&member)?.slot, why)),
         None => None,
     };
     if let Err(why) = may_disrupt(turn, facts, kind, member) {
@@ -506,25 +510,31 @@ fn settle(
     let Some(row) = facts.members.iter().find(|m| m.member == member) else {
         return Some(turn.to(Step::Choose, None, reason::member_removed(member)));
     };
-    if let Some(guard) = turn.state.members.get(&member).and_then(Member::refused) {
+    let stored = turn.state.members.get(&member)?;
+    if let Some(guard) = stored.refused() {
         return refused(turn, facts, kind, row, guard);
     }
     let title = title(facts, row);
     let good = kind.settled(facts, member);
+    let copies = matches!(turn.operation.kind, OperationKind::Replace { .. });
     match (good, good_since) {
-        (true, Some(since)) if turn.now.since(since) >= policy.soak.0 => {
+        (true, Some(since)) if soak::has_passed(turn.state, stored, since, turn.now) => {
             Some(turn.to(Step::Choose, None, reason::member_settled(&title)))
         }
         (true, Some(_)) => None,
         (true, None) => Some(mark(turn, member, Some(turn.now), reason::member_soaking(&title))),
         (false, Some(_)) => Some(mark(turn, member, None, waits_for(turn.state, &title, row))),
         (false, None) if needs_newer_rendering(turn, facts, kind, member) => {
-            let copies = matches!(turn.operation.kind, OperationKind::Replace { .. });
             recreate(turn, facts, kind, member, if copies { COPY_SPAN } else { policy.deadline.0 })
         }
+        (false, None)
+            if !copies && let Some(why) = container::stopping(turn, stored, turn.operation.step_since) =>
+        {
+            turn.show(&reason::waiting_for_member(&title, &why))
+        }
         (false, None) => {
-            let observed = turn.state.members.get(&member).and_then(|m| m.observed.as_ref());
-            let successor = observed.map(|seen| seen.successor.as_str()).filter(|why| !why.is_empty());
+            let successor =
+                stored.observed.as_ref().map(|seen| seen.successor.as_str()).filter(|why| !why.is_empty());
             let kept = successor.map(|why| reason::waiting_for_new_container(&title, why));
             replace::extended(turn, row).or_else(|| {
                 turn.wait(policy.deadline.0, &kept.unwrap_or_else(|| waits_for(turn.state, &title, row)))
@@ -604,12 +614,13 @@ fn mark(turn: &Turn<'_>, member: MemberId, good_since: Option<Timestamp>, status
 /// Why the operation is waiting for this member.
 fn waits_for(state: &State, title: &str, row: &MemberFacts) -> Reason {
     // A failing container can be of another revision, or be absent between two attempts.
-    let last = state.members.get(&row.member).and_then(|member| member.observed.as_ref());
+    let stored = state.members.get(&row.member);
+    let last = stored.and_then(|member| member.observed.as_ref());
     let failing = last.filter(|seen| row.missing || !seen.ready && seen.failure.is_some());
     let what = match row.seen.as_ref().or(failing) {
         _ if !row.host_up && row.scheduling == Scheduling::Maintenance => host_in_maintenance(),
         _ if !row.host_up => host_down(),
-        None => reason::container_not_reported(),
+        None => stored.map_or_else(reason::container_not_reported, container::unreported),
         Some(seen) if !seen.running => because(not_running(), &seen.detail),
         Some(seen) if !seen.ready => because(not_ready(), &seen.detail),
         Some(seen) => because(not_caught_up(), &seen.detail),

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::reason::{step as reason, update};
 use super::rollback::{rollback_of, rollback_refusal};
-use crate::facts::settings;
+use crate::facts::{settings, soak};
 use crate::reconcile::members::retire::only_hosts_miss;
 use crate::state::command::{Act, Advance};
 use crate::state::{
@@ -125,7 +125,9 @@ impl<'a> Turn<'a> {
     /// Whether a deadline expired while there was no Raft leader, as in a power failure. The observations then predate
     /// the outage and do not prove a failure. The soak time is added because the deadline is not checked during a soak.
     fn expired_without_leader(&self, deadline: Timestamp) -> bool {
-        self.now.since(deadline) > Millis(LEADERLESS_AFTER.0 + self.policy().soak.0.0)
+        let awaited = self.operation.awaited_member().and_then(|id| self.state.members.get(&id));
+        let soak = awaited.map_or_else(|| self.policy().soak.0, |member| soak::of(self.state, member));
+        self.now.since(deadline) > Millis(LEADERLESS_AFTER.0 + soak.0)
     }
 
     /// Fails the step. A deploy rolls back automatically, and an update if its spec says so; otherwise the operation pauses.

@@ -5,17 +5,20 @@
 use std::ops::ControlFlow;
 
 use muster_model::ids::{HostId, MemberId, Name};
-use muster_model::reason::Reason;
+use muster_model::spec::Strategy;
 use muster_model::time::{Millis, Timestamp};
 
+use super::container;
+use super::host_loss::is_skipped;
 use super::reason::{step, update};
 use super::step::{Turn, gets_revision};
+use crate::apply::apply;
 use crate::facts::backends::{is_routed, serves};
-use crate::facts::{layout_of, placed_layout};
+use crate::facts::{layout_of, placed_layout, soak};
 use crate::placement::scheduler::choose;
 use crate::reconcile::members::traffic::{self, Progress};
-use crate::state::command::{Act, Advance};
-use crate::state::{DrainChange, Host, Member, Phase, Rendering, State, Step};
+use crate::state::command::{Act, Advance, Command, CommandKind, LogMeta};
+use crate::state::{DrainChange, Host, Member, OperationKind, Phase, Rendering, State, Step};
 
 /// Whether a member's replacement starts before the member stops: its app is routed, and neither has volumes or published
 /// ports.
@@ -31,45 +34,79 @@ pub fn starts_first(state: &State, id: MemberId) -> bool {
     })
 }
 
-/// Places the successor of an outdated member, or waits for capacity. The error says why the member must stop first
-/// instead.
-pub fn begin(turn: &Turn<'_>, id: MemberId) -> Result<Option<Advance>, Reason> {
-    let Some(old) = turn.state.members.get(&id) else { return Ok(None) };
-    let (name, span) = (&old.slot.service, turn.policy().deadline.0);
-    let act = match place_beside(turn.state, id, old) {
-        Ok(act) => act,
-        Err(why) => {
-            let is_up = |host: &HostId| turn.state.hosts.get(host).is_some_and(Host::is_up);
-            let mut members = turn.state.members.of(name);
-            let leaving = members.find(|(_, member)| !member.is_planned() && is_up(&member.host));
-            let (_, leaving) = leaving.ok_or(why)?;
-            return Ok(turn.wait(span, &update::awaiting_room(&leaving.slot)));
+/// Starts the successors of all outdated members at once, if the app's strategy says so. A rollback without room for them
+/// continues one member at a time.
+pub fn begin_blue_green(turn: &Turn<'_>) -> ControlFlow<Option<Advance>> {
+    let members = turn.state.members_of(&turn.operation.service).into_values();
+    let outdated = members.filter(|(_, row)| row.pending.is_some() && !is_skipped(turn.state, row));
+    let outdated: Vec<MemberId> = outdated.map(|(id, _)| id).collect();
+    let applies = !outdated.is_empty() && outdated.iter().all(|id| starts_first(turn.state, *id));
+    if !applies || turn.policy().strategy != Some(Strategy::BlueGreen) {
+        return ControlFlow::Continue(());
+    }
+    match begin(turn, &outdated) {
+        Ok(next) => ControlFlow::Break(next),
+        Err(why) if turn.operation.kind == OperationKind::Update => {
+            ControlFlow::Break(Some(turn.fail(&update::no_room_for_all(why))))
         }
-    };
-    let step = Step::Surge { member: turn.state.next_member, good_since: None };
-    let next = turn.to(step, Some(span), update::starting_beside(&old.slot)).with_acts(name, vec![act]);
-    Ok(Some(Advance { todo: gets_revision(old).then(|| vec![id]), ..next }))
+        Err(_) => ControlFlow::Continue(()),
+    }
 }
 
-fn place_beside(state: &State, id: MemberId, old: &Member) -> Result<Act, Reason> {
-    let (name, slot) = (&old.slot.service, old.slot.index);
-    let layout = state.services.get(name).and_then(|service| layout_of(name, service));
-    // The scheduler counts the resources of an outgoing member as used.
-    let mut beside = state.clone();
-    beside.members.get_mut(id).into_iter().for_each(|row| row.phase = Phase::Outgoing);
-    let choice = choose(&beside, name, &layout.ok_or_else(step::service_gone)?, slot);
-    let choice = choice.map_err(|why| update::no_room_beside(&old.slot, why))?;
-    let others_on = |host: &HostId| {
-        state.members_of(name).values().filter(|(other, row)| *other != id && row.host == *host).count()
+/// Places the successors of outdated members, or waits for capacity. The error says why there is none.
+pub fn begin(turn: &Turn<'_>, ids: &[MemberId]) -> Result<Option<Advance>, String> {
+    let (state, name, span) = (turn.state, &turn.operation.service, turn.policy().deadline.0);
+    let old: Vec<(MemberId, &Member)> = state.members.of(name).filter(|(id, _)| ids.contains(id)).collect();
+    let acts = match place_beside(state, name, &old) {
+        Ok(acts) => acts,
+        Err(why) => {
+            let leaving = state.members.of(name).find_map(|(_, member)| match member.phase {
+                Phase::Retiring { since, .. } if state.hosts.get(&member.host)?.is_up() => {
+                    Some((member, since))
+                }
+                _ => None,
+            });
+            let (leaving, since) = leaving.ok_or(why)?;
+            return Ok(match container::stopping(turn, leaving, since) {
+                Some(why) => turn.show(&step::waiting_for_member(&leaving.slot.to_string(), &why)),
+                None => turn.wait(span, &update::awaiting_room(&leaving.slot)),
+            });
+        }
     };
-    if others_on(&choice.host) > others_on(&old.host) {
-        return Err(update::no_room_beside(
-            &old.slot,
-            "only hosts that already run another member have room",
-        ));
+    let slots = Vec::from_iter(old.iter().map(|(_, row)| row.slot.to_string())).join(", ");
+    let step = Step::Surge { member: state.next_member, good_since: None };
+    let next = turn.to(step, Some(span), update::starting_beside(&slots)).with_acts(name, acts);
+    Ok(Some(Advance { todo: old.iter().any(|(_, row)| gets_revision(row)).then(|| ids.to_vec()), ..next }))
+}
+
+/// Places the successors on a copy of the state, as if they had their slots already. They must be spread as widely as before.
+fn place_beside(state: &State, name: &Name, old: &[(MemberId, &Member)]) -> Result<Vec<Act>, String> {
+    let layout = state.services.get(name).and_then(|service| layout_of(name, service));
+    let layout = layout.ok_or_else(|| step::service_gone().to_string())?;
+    let members_on = |state: &State, host: &HostId| {
+        state.members_of(name).values().filter(|(_, row)| row.host == *host).count()
+    };
+    let most = old.iter().map(|(_, row)| members_on(state, &row.host)).max().unwrap_or_default();
+    // The scheduler counts the resources of an outgoing member as used.
+    let mut after = state.clone();
+    for (id, _) in old {
+        after.members.get_mut(*id).into_iter().for_each(|row| row.phase = Phase::Outgoing);
     }
-    let (host, addresses, blocks) = (choice.host, choice.addresses, choice.blocks);
-    Ok(Act::PlaceIncoming { slot, member: state.next_member, host, addresses, blocks })
+    let place = |(_, row): &(MemberId, &Member)| {
+        let (slot, member) = (row.slot.index, after.next_member);
+        let choice = choose(&after, name, &layout, slot).map_err(|why| why.to_string())?;
+        if members_on(&after, &choice.host) >= most {
+            return Err("only hosts that already run another member have room".to_owned());
+        }
+        let (host, addresses, blocks) = (choice.host, choice.addresses, choice.blocks);
+        let act = Act::PlaceIncoming { slot, member, host, addresses, blocks };
+        let acts = vec![act.clone(), Act::Promote { member }];
+        let what = CommandKind::Service { service: name.clone(), seen: after.fence(name), acts };
+        let placed =
+            apply(&mut after, &Command::internal(what), LogMeta { index: state.index, at: state.at });
+        placed.map(|_| act).map_err(|why| why.to_string())
+    };
+    old.iter().map(place).collect()
 }
 
 /// Whether an incoming member is of no use any more: the spec changed, or its host or its slot is gone.
@@ -88,31 +125,48 @@ pub fn is_obsolete(state: &State, id: MemberId) -> bool {
     new.pending.is_some() || !host_works || !is_outdated
 }
 
-/// Waits until the incoming member has been ready for the soak time, then gives it the slot.
+/// Waits until all incoming members have been ready for the soak time, then gives them their slots. The step names the first
+/// that is not ready.
 pub fn watch(turn: &Turn<'_>, id: MemberId, good_since: Option<Timestamp>) -> Option<Advance> {
-    let Some(new) = turn.state.members.get(&id).filter(|_| !is_obsolete(turn.state, id)) else {
-        return Some(turn.to(Step::Choose, None, update::successor_obsolete(id)));
-    };
-    let (policy, title) =
-        (turn.policy(), format!("the new {} on {}", new.slot, turn.state.host_name(&new.host)));
+    let (state, name) = (turn.state, &turn.operation.service);
+    let incoming = Vec::from_iter(state.members.of(name).filter(|(_, row)| row.phase == Phase::Incoming));
+    if let Some(obsolete) = incoming.iter().map(|(id, _)| *id).chain([id]).find(|id| is_obsolete(state, *id))
+    {
+        return Some(turn.to(Step::Choose, None, update::successor_obsolete(obsolete)));
+    }
+    let &(member, new) = incoming.iter().min_by_key(|(_, row)| serves(state, row))?;
+    let title = format!("the new {} on {}", new.slot, state.host_name(&new.host));
     let mark = |good_since, status| {
-        Some(Advance { step: Some(Step::Surge { member: id, good_since }), status, ..turn.same() })
+        Some(Advance { step: Some(Step::Surge { member, good_since }), status, ..turn.same() })
     };
     let waiting = || {
-        let detail =
-            new.observed.as_ref().map(|seen| seen.detail.as_str()).filter(|detail| !detail.is_empty());
-        update::awaiting_successor(&title, detail.unwrap_or("not ready"))
+        let detail = match new.observed.as_ref() {
+            Some(seen) if !seen.detail.is_empty() => seen.detail.clone(),
+            Some(seen) if seen.running => "not ready".to_owned(),
+            _ => container::unreported(new).to_string(),
+        };
+        update::awaiting_successor(&title, &detail)
     };
-    match (serves(turn.state, new), good_since) {
-        (true, Some(since)) if turn.now.since(since) >= policy.soak.0 => {
-            let next = turn.to(Step::Choose, None, step::member_settled(&title));
-            Some(next.with_acts(&new.slot.service, vec![Act::Promote { member: id }]))
+    match (serves(state, new), good_since) {
+        (true, Some(since))
+            if incoming.iter().all(|(_, row)| soak::has_passed(state, row, since, turn.now)) =>
+        {
+            let acts = incoming.iter().flat_map(|(id, row)| hand_over(state, *id, row)).collect();
+            Some(turn.to(Step::Choose, None, step::member_settled(&title)).with_acts(name, acts))
         }
         (true, Some(_)) => None,
         (true, None) => mark(Some(turn.now), step::member_soaking(&title)),
-        (false, Some(_)) => mark(None, waiting()),
-        (false, None) => turn.wait(policy.deadline.0, &waiting()),
+        (false, None) if member == id => turn.wait(turn.policy().deadline.0, &waiting()),
+        (false, _) => mark(None, waiting()),
     }
+}
+
+/// The old member leaves the gateways in the log entry in which the new one enters them.
+fn hand_over(state: &State, id: MemberId, new: &Member) -> impl Iterator<Item = Act> {
+    let old =
+        state.members_of(&new.slot.service).remove(&new.slot.index).filter(|(_, old)| old.drain.is_none());
+    let drain = old.map(|(member, _)| Act::Drain { member, change: DrainChange::Begin { operation: None } });
+    [Act::Promote { member: id }].into_iter().chain(drain)
 }
 
 /// The time that a step has if it includes a drain.

@@ -3,14 +3,14 @@
 use muster_model::network::Protocol;
 use muster_model::plan::PortSpec;
 use muster_model::plan::StopSpec;
-use muster_model::spec::ServiceSpec;
-use muster_model::spec::Span;
+use muster_model::spec::{ServiceSpec, Span, Strategy};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::AppProbe;
 use super::command::require_argv;
 use crate::app::probe::Origin;
+use crate::kind::Problem;
 use crate::kind::settings::Fields;
 
 pub fn read_probe(fields: &mut Fields<'_>) -> Option<(AppProbe, u64, u64)> {
@@ -98,5 +98,19 @@ pub fn read_stop(fields: &mut Fields<'_>) -> StopSpec {
 /// get requests before it listens.
 pub fn route_probe(spec: &ServiceSpec, ports: &[PortSpec]) -> Option<(super::AppProbe, u64, u64)> {
     let listed = ports.iter().find(|listed| listed.protocol == Protocol::Tcp).map(|listed| listed.port);
-    Some((super::AppProbe::Tcp { port: spec.routes.first()?.port.or(listed)? }, 1_000, 1_000))
+    let port = spec.routes.iter().find_map(|route| route.port.or(listed))?;
+    Some((super::AppProbe::Tcp { port }, 1_000, 1_000))
+}
+
+/// A blue-green update runs two members in each slot.
+pub fn check_strategy(spec: &ServiceSpec, settings: &super::Settings) -> Option<Problem> {
+    spec.update.strategy.filter(|strategy| *strategy == Strategy::BlueGreen)?;
+    let obstacles = [
+        (!settings.volumes.is_empty(), "volumes"),
+        (settings.ports.iter().any(|port| port.publish.is_some()), "a published port"),
+        (settings.host.per_host, "one member per host"),
+    ];
+    let (_, what) = obstacles.into_iter().find(|(applies, _)| *applies)?;
+    let message = format!("an app with {what} cannot run two versions side by side");
+    Some(Problem::new("update.strategy", message, "remove `strategy`"))
 }

@@ -16,6 +16,7 @@ mod user;
 mod uses;
 mod volumes;
 
+pub use self::lifecycle::check_strategy;
 pub use host::check_host;
 pub use standby::check_standby;
 pub use user::User;

@@ -2,6 +2,7 @@
 
 use muster_model::ids::{MemberId, Name, OperationId};
 use muster_model::reason::Reason;
+use muster_model::spec::Span;
 
 muster_model::reasons! {
     "operation-paused" fn paused(; cause) => "paused: {cause}";
@@ -33,7 +34,10 @@ muster_model::reasons! {
     "waiting-for-member" fn waiting_for_member(member: &str; cause) => "waiting for {member}: {cause}";
     "waiting-for-new-container" fn waiting_for_new_container(member: &str, error: &str) =>
         "waiting for {member}: {error}; the old container is still running";
-    "container-not-reported" fn container_not_reported() => "its container has not been created or reported yet";
+    "container-not-reported" fn container_not_reported() => "its agent has not confirmed the new host plan";
+    "container-stopping" fn container_stopping(timeout: Span) => "stopping the old container, for up to {timeout}";
+    "container-not-stopped" fn container_not_stopped() => "Docker has not stopped the old container";
+    "container-being-created" fn container_being_created() => "creating its container";
     "condition-with-detail" fn with_detail(condition: &Reason, detail: &str) => "{condition} ({detail})";
 
     "removal-waiting" fn removal_waiting(members: &str) => "waiting for members to be removed: {members}";

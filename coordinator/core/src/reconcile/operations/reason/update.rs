@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use muster_model::ids::{MemberId, Name, Revision, Slot};
 use muster_model::reason::Reason;
+use muster_model::time::Millis;
 
 muster_model::reasons! {
     "update-awaits-configuration" fn awaiting_configuration() =>
@@ -16,10 +17,12 @@ muster_model::reasons! {
         "{error}; the update resumes automatically once this is fixed";
     "update-deferred" fn deferred(first: &Name; cause) => "deferred until {first} is updated: {cause}";
     "deploy-crash-loop" fn crash_loop(member: &Slot, detail: &str) => "the new {member} keeps failing: {detail}";
+    "deploy-member-unstable" fn unstable(member: &Slot, span: Millis) =>
+        "the new {member} has exited; waiting until it has run for {span}";
     "deploy-awaits-migration" fn awaiting_migration(job: &Name) => "waiting for the migration {job}";
     "update-rolling-back" fn rolling_back(error: &Reason) => "{error}; rolling back";
 
-    "update-starting-beside" fn starting_beside(member: &Slot) => "starting a new {member} beside the old one";
+    "update-starting-beside" fn starting_beside(member: &str) => "starting a new {member} beside the old one";
     /// `member` names the slot and its host.
     "update-awaits-successor" fn awaiting_successor(member: &str, detail: &str) =>
         "waiting for {member}: {detail}; the old member is still running";
@@ -28,6 +31,8 @@ muster_model::reasons! {
     "update-awaits-room" fn awaiting_room(member: &Slot) => "waiting for the old {member} to be removed";
     "update-stops-first" fn no_room_beside(member: &Slot, error: impl Display) =>
         "stopping {member} first, because there is no room for an extra member: {error}";
+    "update-no-room-for-blue-green" fn no_room_for_all(error: impl Display) =>
+        "a blue-green update needs room for a second set of members: {error}";
 
     "update-checking-accounts" fn checking_accounts() => "checking the users and databases of its dependencies";
     "update-accounts-failed" fn accounts_failed(member: impl Display, error: &str) =>
