@@ -56,6 +56,8 @@ impl Cli {
         // This machine's Docker would pull public base images to build an undeclared image. Without it, the build
         // runs on a host, which has no route to the internet.
         command.env("DOCKER_HOST", "unix:///nonexistent/docker.sock").env_remove("DOCKER_CONTEXT");
+        // The tests' own setting would also select the binaries that the CLI installs.
+        command.env_remove("MUSTER_BIN_DIR");
         command
     }
 

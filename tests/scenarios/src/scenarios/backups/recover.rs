@@ -138,15 +138,20 @@ fn set_up(platform: &Platform, repository: &Repository, gateway: &Host) -> Resul
     Ok(Client::new(&certificate))
 }
 
-/// Destroys all hosts and the operator's context. Returns a platform with one empty host.
-fn start_over(platform: &Platform, repository: &mut Repository) -> Result<Platform> {
+/// Destroys all hosts and the operator's context. Returns a platform with empty hosts.
+pub fn start_over(
+    platform: &Platform,
+    repository: &mut Repository,
+    hosts: usize,
+    images: &[&str],
+) -> Result<Platform> {
     // Its address goes away with the hosts' network.
     repository.stop();
     let testbed = empty_testbed(platform)?;
-    testbed.up(1)?;
+    testbed.up(hosts)?;
     repository.resume()?;
     // A host has no route to the package mirrors, so it cannot build them.
-    load(&testbed, &IMAGES)?;
+    load(&testbed, images)?;
     // The CLI installs the binaries that are beside its own file, not beside a link to it.
     let muster = collect_binaries(&testbed)?.join("muster");
     fs::remove_file(&muster)?;
@@ -156,9 +161,14 @@ fn start_over(platform: &Platform, repository: &mut Repository) -> Result<Platfo
     Ok(Platform { settings: platform.settings.clone(), cli: Cli::new(&muster, &context), testbed })
 }
 
-fn command(platform: &Platform, repository: &Repository, host: &Host, passphrase: &Path) -> Vec<String> {
+pub fn command(
+    platform: &Platform,
+    repository: &Repository,
+    hosts: &[Host],
+    passphrase: &Path,
+) -> Vec<String> {
     let file = |option: &str, path: &Path| format!("--{option}={}", path.display());
-    vec![
+    let options = [
         "--yes".to_owned(),
         "recover".to_owned(),
         "--read-on-server".to_owned(),
@@ -168,11 +178,14 @@ fn command(platform: &Platform, repository: &Repository, host: &Host, passphrase
         file("secret-key-file", &repository.file("secret-key")),
         file("passphrase-file", passphrase),
         file("ssh-config", &platform.testbed.ssh().config_file()),
-        format!("root@{},name={}", host.address(), host.name()),
-    ]
+    ];
+    options
+        .into_iter()
+        .chain(hosts.iter().map(|host| format!("root@{},name={}", host.address(), host.name())))
+        .collect()
 }
 
-fn words(command: &[String]) -> Vec<&str> {
+pub fn words(command: &[String]) -> Vec<&str> {
     command.iter().map(String::as_str).collect()
 }
 
@@ -197,14 +210,16 @@ fn run(lost: &Platform) -> Result<Value> {
         lost.cli.run(&["backup", "run"])?;
         commands::wait_for(lost, "db", "last")
     })?;
+    // As in a backup of Muster 0.3.
+    repository.rclone(&["delete", "repository:images"])?;
     let old_ca = lost.cli.run(&["ca"])?;
 
-    let platform = &step("all hosts are destroyed", || start_over(lost, &mut repository))?;
+    let platform = &step("all hosts are destroyed", || start_over(lost, &mut repository, 1, &IMAGES))?;
     let host = &platform.hosts()?.into_iter().next().context("no host")?;
     step("a wrong passphrase changes nothing", || {
         let (objects, wrong) =
             (repository.objects("platform")?, platform.write_spec("wrong", "not the passphrase")?);
-        let recover = command(platform, &repository, host, &wrong);
+        let recover = command(platform, &repository, &platform.hosts()?, &wrong);
         refused(&platform.cli, &words(&recover)[1..], "wrong-passphrase")?;
         ensure!(
             !host.exec(&["test", "-e", "/usr/local/lib/muster/muster-agent"])?.success(),
@@ -214,7 +229,7 @@ fn run(lost: &Platform) -> Result<Value> {
         Ok(())
     })?;
 
-    let recover = command(platform, &repository, host, &repository.file("passphrase"));
+    let recover = command(platform, &repository, &platform.hosts()?, &repository.file("passphrase"));
     let (recover, start) = (words(&recover), Instant::now());
     step("the recovery is killed twice", || {
         ["Applying the spec", "Restoring db"].iter().try_for_each(|text| interrupt(platform, &recover, text))

@@ -1,6 +1,7 @@
 //! Runs the commands of docs/getting-started/tutorial.md, and checks after each step what a visitor sees.
 
 mod deploys;
+mod disaster;
 mod page;
 mod reader;
 
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use muster_testbed::Host;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub use self::page::DOMAIN;
 use self::page::Servers;
@@ -25,7 +26,7 @@ use crate::suite::{Scenario, Tier};
 
 pub const TUTORIAL: Scenario = Scenario {
     name: "tutorial",
-    what: "the tutorial's commands take an app through domain, database, deploy, a lost host, backup and restore",
+    what: "the tutorial's commands take an app through domain, database, deploy, a lost host, backup and restore; then all hosts are lost",
     tier: Tier::Full,
     hosts: 3,
     images: &["backup", "backup-postgres-17", "traefik"],
@@ -104,15 +105,14 @@ fn rest(mut site: Site<'_>) -> Result<Value> {
     serves(&site.pebble, &site.hosts, TWO_NOTES)?;
 
     site.back_up()?;
-    let Site { mut reader, pebble, hosts, .. } = site;
-    serves(&pebble, &hosts, TWO_NOTES)?;
+    serves(&site.pebble, &site.hosts, TWO_NOTES)?;
 
-    reader.follow("Restore")?;
-    serves(&pebble, &hosts, "My notes\n")?;
-    reader.follow("Restore")?;
-    serves(&pebble, &hosts, &format!("{TWO_NOTES}third note\n"))?;
-    reader.finish()?;
-    Ok(json!({}))
+    site.reader.follow("Restore")?;
+    serves(&site.pebble, &site.hosts, "My notes\n")?;
+    site.reader.follow("Restore")?;
+    let notes = format!("{TWO_NOTES}third note\n");
+    serves(&site.pebble, &site.hosts, &notes)?;
+    disaster::run(site, &notes)
 }
 
 /// Does what the reader does in the provider's console, before and after the page's commands.

@@ -1,18 +1,18 @@
 //! `muster deploy` as an admin and as a deployer, with the history, rollbacks and the live spec.
 
-use std::fs;
-use std::time::Duration;
+mod builders;
+mod images;
+mod migrations;
+mod project;
+mod rollouts;
 
 use anyhow::{Result, ensure};
 use muster_model::view::HistoryView;
-use muster_testbed::Builder;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use crate::cli::Cli;
+use self::project::{Project, SERVE, SOON};
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
-use crate::scenarios::gateway::https::Client;
 use crate::specs;
 use crate::suite::{Scenario, Tier};
 
@@ -37,68 +37,40 @@ pub const SCENARIOS: &[Scenario] = &[
         medians: &[],
         act: small_disk,
     },
+    Scenario {
+        name: "deploy-faults",
+        what: "exit codes hold for slow stops, crash loops and concurrent deploys; images survive a prune, and stay private",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["traefik"],
+        runs: 1,
+        medians: &[],
+        act: |platform| {
+            project::run_cases(platform, &[rollouts::CASES, images::CASES, builders::CASES].concat())
+        },
+    },
+    Scenario {
+        name: "deploy-migrations",
+        what: "a killed migration's statement ends with it, in PostgreSQL, through its pool and in MariaDB, or is reported",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["mariadb-11", "pgbouncer"],
+        runs: 1,
+        medians: &[],
+        act: |platform| project::run_cases(platform, migrations::CASES),
+    },
 ];
 
-const SOON: Duration = Duration::from_secs(30);
 const SERVICES: &str = r"  edge: { kind: gateway, replicas: 3, drain: { delay: 0s, timeout: 1s } }
-  worker: { kind: app, build: ., user: image, stop: { timeout: 1s } }
+  worker: { kind: app, build: ., user: image, stop: { timeout: 1s }, update: { soak: 1s } }
   site:
     kind: app
     build: .
     stop: { timeout: 1s }
-    update: { drain: 1s }
+    update: { drain: 1s, soak: 1s }
     jobs: { migrate: { command: [cat, /www/index.html], run: before-rollout } }
-    routes: [{ host: site.example.test, port: 8080 }]
+    routes: [{ host: www.example.test, redirect: site.example.test }, { host: site.example.test, port: 8080 }]
 ";
-const SERVE: &str = "exec httpd -f -p 8080 -h /www";
-
-struct Project<'a> {
-    platform: &'a Platform,
-    builder: Builder,
-    base: String,
-    directory: TempDir,
-}
-
-impl<'a> Project<'a> {
-    fn new(platform: &'a Platform) -> Result<Self> {
-        let builder = Builder::start(platform.testbed.config())?;
-        let base = builder.image_id(platform.testbed.config(), "busybox")?;
-        Ok(Self { platform, builder, base, directory: tempfile::tempdir()? })
-    }
-
-    fn edit(&self, version: &str, command: &str) -> Result<()> {
-        self.write("index.html", version)?;
-        self.write("Dockerfile", &format!("FROM {}\nCOPY index.html /www/\nCMD {command}\n", self.base))
-    }
-
-    fn write(&self, file: &str, text: &str) -> Result<()> {
-        Ok(fs::write(self.directory.path().join(file), text)?)
-    }
-
-    /// Runs a command in the project, and checks its exit code and output.
-    fn expect(&self, cli: &Cli, line: &str, code: i32, part: &str) -> Result<()> {
-        let mut command = cli.command(&Vec::from_iter(["--yes"].into_iter().chain(line.split(' '))));
-        let output =
-            command.current_dir(&self.directory).envs(self.builder.environment().iter().cloned()).output()?;
-        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-        ensure!(
-            output.status.code() == Some(code) && text.contains(part),
-            "`{line}`: expected {code} and `{part}`: {}\n{text}",
-            output.status
-        );
-        Ok(())
-    }
-
-    fn runs(&self, app: &str, version: &str) -> Result<()> {
-        self.expect(&self.platform.cli, &format!("exec {app} -- cat /www/index.html"), 0, version)
-    }
-
-    fn responds(&self, status: u16) -> Result<()> {
-        let (client, gateway) = (Client::of_platform(self.platform)?, self.platform.hosts()?[0].address());
-        wait("the route", SOON, || client.expect(status, gateway, "https://site.example.test/", &[]))
-            .map(drop)
-    }
-}
 
 fn run(platform: &Platform) -> Result<Value> {
     let (project, admin) = (Project::new(platform)?, &platform.cli);
@@ -109,6 +81,7 @@ fn run(platform: &Platform) -> Result<Value> {
         project.expect(admin, "apply platform.yaml", 0, "Building site")?;
         project.edit("v-two", SERVE)?;
         project.expect(admin, "deploy --commit abc123", 0, "site is deployed as revision 2")?;
+        project.expect(admin, "events --tail 200", 0, "deploying deploy.invalid/site:")?;
         project.expect(admin, "plan platform.yaml", 0, "No changes")?;
         project.expect(admin, "deploy site", 0, "already has this image")?;
         // Another ID with the same content, as BuildKit's attestations give every build.
@@ -161,13 +134,7 @@ fn run(platform: &Platform) -> Result<Value> {
 }
 
 fn deployer(project: &Project<'_>) -> Result<()> {
-    let add = |name: &str, more: &str| {
-        let line = format!("operator add {name} --role deployer --services site --out {name}.json{more}");
-        project.expect(&project.platform.cli, &line, 0, "role deployer")?;
-        let binary = project.platform.testbed.config().bin_dir.join("muster");
-        anyhow::Ok(Cli::new(&binary, &project.directory.path().join(format!("{name}.json"))))
-    };
-    let (ci, expired) = (add("ci", "")?, add("expired", " --expires 1s")?);
+    let (ci, expired) = (project.deployer("ci", "site")?, project.deployer("expired", "site --expires 1s")?);
     project.edit("v-four", SERVE)?;
     project.expect(&ci, "deploy site", 0, "is deployed")?;
     project.runs("site", "v-four")?;
@@ -207,7 +174,7 @@ fn small_disk(platform: &Platform) -> Result<Value> {
     host.engine_kill()?;
     exec(&host, &["sh", "-c", MOUNT, "/var/lib/muster/docker.img"])?;
     host.engine_start()?;
-    let service = "  site: { kind: app, build: ., stop: { timeout: 1s } }\n".to_owned();
+    let service = "  site: { kind: app, build: ., stop: { timeout: 1s }, update: { soak: 1s } }\n".to_owned();
     project.write("platform.yaml", &specs::platform(&platform.settings, &[service]))?;
     for version in 1..=9 {
         let filler = "USER 0\nRUN dd if=/dev/urandom of=/filler bs=1M count=75";
