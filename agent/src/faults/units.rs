@@ -1,5 +1,5 @@
-//! Faults that a transient systemd unit injects for a drill. It undoes them in `ExecStopPost=`, which runs
-//! however that unit ends. So the undo exists before the fault, cannot overtake it, and does not need the agent.
+//! Faults that a transient systemd unit injects for a drill. The unit's own shell undoes them, because PID 1 itself can
+//! block on a frozen disk. `ExecStopPost=` repeats the undo in case that shell is killed. Neither needs the agent.
 
 use std::fs;
 use std::path::Path;
@@ -127,11 +127,13 @@ fn unit(task: TaskId, lasts: Millis, fault: &str, undo: &str) -> Vec<String> {
         "--collect".to_owned(),
         "--quiet".to_owned(),
         format!("--property=RuntimeMaxSec={}", delay + hold + STOP_SPAN_S),
-        format!("--property=ExecStopPost=/usr/bin/env {undo}"),
+        format!("--property=ExecStopPost=-/usr/bin/env {undo}"),
+        // Dirty pages and blocked processes accumulate while a disk is frozen.
+        "--property=OOMScoreAdjust=-1000".to_owned(),
         "--".to_owned(),
         "/bin/sh".to_owned(),
         "-c".to_owned(),
-        format!("sleep {delay}; {fault} && sleep {hold}"),
+        format!(r#"trap "{undo}" EXIT; trap exit TERM; sleep {delay}; {fault} && sleep {hold}"#),
     ]
 }
 
@@ -152,6 +154,15 @@ mod tests {
     }
 
     #[test]
+    fn the_shell_undoes_a_fault_without_systemd() {
+        for fault in ["echo fault", "echo fault; kill $$"] {
+            let script = unit(TaskId(7), Millis(0), fault, "sh -c 'echo undo'").pop().unwrap();
+            let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+            assert_eq!(output.stdout, b"fault\nundo\n", "{script}");
+        }
+    }
+
+    #[test]
     fn exactly_the_units_that_are_stopped_are_started_again() {
         for (daemon, with_socket, units) in [
             (Daemon::Docker, true, "docker.socket docker.service"),
@@ -160,7 +171,7 @@ mod tests {
             (Daemon::Coordinator, false, "muster-coordinator.service"),
         ] {
             let arguments = arguments(daemon, with_socket, TaskId(7), Millis(19_500));
-            let undo = format!("--property=ExecStopPost=/usr/bin/env systemctl start --no-block {units}");
+            let undo = format!("--property=ExecStopPost=-/usr/bin/env systemctl start --no-block {units}");
             assert!(arguments.contains(&undo), "{arguments:?}");
             assert!(arguments.contains(&"--property=RuntimeMaxSec=52".to_owned()), "{arguments:?}");
             let script = arguments.last().unwrap();

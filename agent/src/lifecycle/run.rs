@@ -153,6 +153,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
             muster_model::plan::PROBE_HEADERS_FEATURE.to_owned(),
             LINKS_FEATURE.to_owned(),
             muster_model::plan::HOST_FAULTS_FEATURE.to_owned(),
+            muster_model::plan::DISK_THAW_FEATURE.to_owned(),
             muster_model::plan::QUARANTINE_FEATURE.to_owned(),
             muster_model::plan::KEPT_FILES_FEATURE.to_owned(),
             ALLOW_LISTS_FEATURE.to_owned(),

@@ -38,7 +38,8 @@ fn service(properties: &[String], words: &[String]) -> Result<Command> {
     for property in properties {
         match property.split_once('=') {
             Some(("RuntimeMaxSec", value)) => seconds = value.parse().context("RuntimeMaxSec")?,
-            Some(("ExecStopPost", value)) => stop_post = value,
+            Some(("ExecStopPost", value)) => stop_post = value.trim_start_matches('-'),
+            Some(("OOMScoreAdjust", _)) => {}
             _ => bail!("the testbed does not emulate the property {property}"),
         }
     }

@@ -8,11 +8,13 @@ use crate::time::Millis;
 
 /// The agent feature that runs [`super::TaskKind::HostFault`].
 pub const HOST_FAULTS_FEATURE: &str = "host-faults";
+/// The agent feature that ends [`HostFault::StallDisk`] without PID 1. An older agent can leave the disk frozen.
+pub const DISK_THAW_FEATURE: &str = "disk-thaw";
 
 /// A fault starts this long after its task, so that the task's result is committed first.
 pub const HOST_FAULT_DELAY: Millis = Millis::seconds(2);
 
-/// A fault that the kernel or systemd reverts, whether or not the agent runs.
+/// A fault that the kernel or a transient unit reverts, whether or not the agent runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HostFault {

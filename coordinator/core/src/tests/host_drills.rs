@@ -1,6 +1,8 @@
 //! Drills with host faults, and drills of apps.
 
-use muster_model::plan::{HOST_FAULTS_FEATURE, HostFault, Partition};
+use muster_model::plan::{
+    DISK_THAW_FEATURE, HOST_FAULTS_FEATURE, HostFault, PARTIAL_FAILURES_FEATURE, Partition,
+};
 use muster_model::view::CoordinatorView;
 use serde_json::{Value, json};
 
@@ -31,9 +33,9 @@ pub(super) fn group(reachable: &[bool]) -> Vec<CoordinatorView> {
     (1..).zip(reachable).map(view).collect()
 }
 
-fn upgrade_agents(world: &mut World) {
+fn upgrade_agents(world: &mut World, feature: &str) {
     for (host, row) in world.state.hosts.clone() {
-        let facts = HostFacts { features: vec![HOST_FAULTS_FEATURE.to_owned()], ..(*row.facts).clone() };
+        let facts = HostFacts { features: vec![feature.to_owned()], ..(*row.facts).clone() };
         let (boot, facts) = (row.boot.unwrap(), Arc::new(facts));
         world.must(CommandKind::HostFacts { host, boot, facts, engine: row.engine, conditions: Vec::new() });
     }
@@ -47,7 +49,7 @@ pub(super) fn platform(mut services: Value) -> World {
     world.apply_spec(&spec(services));
     world.run_for(Millis::seconds(10));
     world.run_until("all are ready", all_ready);
-    upgrade_agents(&mut world);
+    upgrade_agents(&mut world, HOST_FAULTS_FEATURE);
     world.must(CommandKind::RaftGroup { members: group(&[true; 3]) });
     world
 }
@@ -92,9 +94,19 @@ fn new_faults_need_new_coordinators_and_agents() {
     assert_eq!(refused(&world, &drill("pg-main", "kill-host")), None);
     world.must(CommandKind::RaiseFormat { to: 3 });
     assert_eq!(refused(&world, &stop).unwrap(), "drill-agent-too-old");
-    upgrade_agents(&mut world);
+    upgrade_agents(&mut world, HOST_FAULTS_FEATURE);
     assert_eq!(refused(&world, &stop), None);
     assert!(stop.takes_a_host());
+}
+
+#[test]
+fn no_disk_is_frozen_by_an_agent_that_needs_systemd_to_thaw_it() {
+    let (mut world, stall) = (platform(json!({})), drill("pg-main", "slow-disk"));
+    world.must(CommandKind::RaiseFormat { to: 4 });
+    upgrade_agents(&mut world, PARTIAL_FAILURES_FEATURE);
+    assert_eq!(refused(&world, &stall).unwrap(), "drill-agent-too-old");
+    upgrade_agents(&mut world, DISK_THAW_FEATURE);
+    assert_eq!(refused(&world, &stall), None);
 }
 
 #[test]

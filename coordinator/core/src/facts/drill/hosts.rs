@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use muster_model::ids::{HostId, Name};
-use muster_model::plan::{HOST_FAULTS_FEATURE, HostFault, PARTIAL_FAILURES_FEATURE};
+use muster_model::plan::{DISK_THAW_FEATURE, HOST_FAULTS_FEATURE, HostFault, PARTIAL_FAILURES_FEATURE};
 use muster_model::reason::Reason;
 use muster_model::spec::{FailureDomain, Span};
 use muster_model::time::{Millis, Timestamp};
@@ -19,7 +19,11 @@ use crate::state::{FenceStage, OperationKind, State};
 /// Why a fault may not be injected into this host now.
 pub(super) fn refusal(state: &State, id: &HostId, drill: &DrillSpec, now: Timestamp) -> Option<Reason> {
     let host = state.hosts.get(id)?;
-    let feature = if drill.fault.needs_format_4() { PARTIAL_FAILURES_FEATURE } else { HOST_FAULTS_FEATURE };
+    let feature = match drill.fault {
+        Fault::SlowDisk => DISK_THAW_FEATURE,
+        fault if fault.needs_format_4() => PARTIAL_FAILURES_FEATURE,
+        _ => HOST_FAULTS_FEATURE,
+    };
     match agent_fault(state, id, drill.fault) {
         Err(why) => return Some(why),
         Ok(Some(_)) if !host.facts.supports(feature) => {
