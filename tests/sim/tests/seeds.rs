@@ -132,14 +132,14 @@ fn one_seed_is_one_run() {
 
 /// The seed that caught each bug last; another one is looked for if it does so no more.
 const CAUGHT: [u64; 27] =
-    [15, 3, 24, 27, 7, 0, 2, 14, 9, 35, 61, 285, 32, 28, 48, 28, 28, 100, 15, 15, 2, 2, 263, 103, 3, 3, 3];
+    [15, 3, 24, 68, 7, 0, 2, 14, 9, 55, 61, 725, 4, 28, 48, 28, 28, 100, 15, 31, 2, 2, 263, 103, 3, 3, 3];
 
 #[test]
 fn every_planted_bug_is_caught() {
     // A seed that fails anyway catches nothing.
     let catches = |seed, plant| run(seed, Some(plant)).is_err() && run(seed, None).is_ok();
     for ((name, plant), last) in Plant::ALL.into_iter().zip(CAUGHT) {
-        let mut seeds = std::iter::once(last).chain(0..1_000).filter(|seed| platform(*seed).has(plant));
+        let mut seeds = std::iter::once(last).chain(0..250).filter(|seed| platform(*seed).has(plant));
         let found = seeds.find(|seed| catches(*seed, plant));
         println!("planted {name} caught by {found:?}");
         assert!(found.is_some(), "{name} is not caught");

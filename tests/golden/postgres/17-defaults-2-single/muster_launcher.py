@@ -187,6 +187,9 @@ class RestApiHandler(patroni.api.RestApiHandler):
 def extend() -> None:
     patroni.postgresql.STOP_POLLING_INTERVAL = POLL_SECONDS
     patroni.postgresql.ConfigHandler, patroni.postgresql.Postgresql = ConfigHandler, Postgresql
+    # In a restarted container, one of Patroni's threads can have the PID in `postmaster.pid`, and nearly its start time.
+    is_postmaster = patroni.postgresql.PostmasterProcess._is_postmaster_process
+    patroni.postgresql.PostmasterProcess._is_postmaster_process = lambda process: is_postmaster(process) and process.name() == "postgres"
     # Python's isolated mode leaves this directory out of the path.
     sys.path.append(str(Path(__file__).parent))
     patroni.ha.Ha, patroni.ha.Rewind = Ha, importlib.import_module("rewind").Rewind
