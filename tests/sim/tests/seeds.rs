@@ -61,6 +61,11 @@ fn an_undone_takeover_waits_for_a_standby_whose_host_falls_silent() {
 }
 
 #[test]
+fn a_needed_host_is_not_taken_out_of_service_repeatedly() {
+    assert_eq!(run(340, None).err().map(|failure| failure.what), None);
+}
+
+#[test]
 fn a_few_fencing_seeds_hold_and_promote() {
     let promoted = |seed| match muster_sim::fencing::run(seed, None) {
         Ok(tally) => tally.fences.promoted,

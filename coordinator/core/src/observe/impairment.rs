@@ -38,7 +38,10 @@ impl Probation {
             }
             let symptom = symptom.filter(|symptom| symptom.is_severe)?;
             let is_used = !host.resting && state.members_on(id).next().is_some();
-            return (is_used && history.was_alone(evidence, id, symptom)).then_some(symptom.cause);
+            // A host that is needed would return at once, and each such round would double its probation.
+            let may_leave =
+                is_used && history.was_alone(evidence, id, symptom) && !history.is_needed(evidence, id);
+            return may_leave.then_some(symptom.cause);
         };
         let first = Record { last_confirmed: now, last_out: now, relapses: 0, has_returned: false };
         let record = self.0.entry(id.clone()).or_insert(first);
