@@ -41,6 +41,11 @@ impl Heard {
         self.with(|tracker| tracker.as_ref().map(|tracker| tracker.shown(state, host, monotonic(clock))))
     }
 
+    /// See [`Tracker::with_suspects`].
+    pub(super) fn with_suspects(&self, state: &State, clock: &SharedClock) -> Option<State> {
+        self.with(|tracker| tracker.as_ref()?.with_suspects(state, monotonic(clock)))
+    }
+
     /// Forgets everything: the leadership is over.
     pub fn clear(&self) {
         self.with(|tracker| *tracker = None);

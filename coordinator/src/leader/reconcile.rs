@@ -109,6 +109,7 @@ impl Leader {
     /// they are. Nor does an operation fail for its deadline at once.
     fn doubted(&self, state: Arc<State>, began: (Timestamp, Duration)) -> Arc<State> {
         let (at, since) = began;
+        let state = self.parts.heard.with_suspects(&state, &self.parts.clock).map_or(state, Arc::new);
         let state = reconcile::since_led(&state, at).map_or(state, Arc::new);
         let detection = state.spec().map(|spec| spec.detection).unwrap_or_default();
         let patience = Duration::from_millis(2 * detection.down_after().0);

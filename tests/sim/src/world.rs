@@ -453,6 +453,8 @@ impl World {
         let again = self.settled == Some(self.state.index);
         let doubted = self.clocks.as_ref().and_then(|clocks| clocks.doubted(&self.state, self.now));
         let state = doubted.as_ref().unwrap_or(&self.state);
+        let suspected = self.tracker.with_suspects(state, self.monotonic(self.now));
+        let state = suspected.as_ref().unwrap_or(state);
         let found = if again { reconcile::run_again(state, now) } else { reconcile::run(state, now) };
         self.settled = found.is_empty().then_some(self.state.index);
         found

@@ -412,6 +412,16 @@ impl Tracker {
         commands
     }
 
+    /// The same State with [`State::suspects`], if there are any while a host is down.
+    #[must_use]
+    pub fn with_suspects(&self, state: &State, now: Timestamp) -> Option<State> {
+        state.hosts.values().find(|host| !host.is_up())?;
+        let is_late = |id| self.hosts.get(id).is_none_or(|heard| now.since(heard.last) >= SUSPECT_AFTER);
+        let late = state.hosts.iter().filter(|(id, host)| host.is_up() && is_late(*id));
+        let suspects: Vec<HostId> = late.map(|(id, _)| id.clone()).collect();
+        (!suspects.is_empty()).then(|| State { suspects, ..state.clone() })
+    }
+
     /// What operators are shown.
     #[must_use]
     pub fn shown(&self, state: &State, host: &HostId, now: Timestamp) -> view::Liveness {

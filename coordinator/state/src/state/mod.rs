@@ -115,6 +115,9 @@ pub struct State {
     pub platform: Option<Platform>,
     /// Hosts by identity.
     pub hosts: BTreeMap<HostId, Host>,
+    /// The hosts that count as up although their heartbeat is late. Set only in the copy on which the leader decides.
+    #[serde(skip)]
+    pub suspects: Vec<HostId>,
     /// The hosts that have not reported to the leader yet. Only in state format 5.
     #[serde(default, skip_serializing_if = "AwaitedReports::is_unset")]
     pub awaited: AwaitedReports,

@@ -303,6 +303,7 @@ fn lost(
     let (slot, (member, row)) = members.iter().find(|(_, (id, row))| {
         // On another host, the etcd or pooler of a single server would serve nothing, and be a second host to depend on.
         may_replace(state, name, service, *id, row, now).is_ok()
+            && !may_be_last_copy(state, service, row)
             && server_host(state, service) != Some(&row.host)
             && is_free(*id, row)
     })?;
@@ -310,6 +311,12 @@ fn lost(
     // If only a newer revision is exclusive, the slot need not wait for this member to stop.
     let act = give_up(service, *member, row, why, layout_of(name, service)?.exclusive);
     room.take(state, name, *slot, &act, now).then_some(act)
+}
+
+/// Whether a member has data, and the host of a peer may have failed too. That peer still appears ready.
+fn may_be_last_copy(state: &State, service: &Service, member: &Member) -> bool {
+    state.members_of(&member.slot.service).values().any(|(_, peer)| state.suspects.contains(&peer.host))
+        && own_layout(service, member).is_none_or(|layout| layout.has_data)
 }
 
 /// The next step of giving a member up for a new one in its slot: whom its peers have to shut out first is retired later.
