@@ -15,7 +15,7 @@ export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 [ ! -d "$HOME/.cargo/bin" ] || export PATH=$PATH:$HOME/.cargo/bin
 # What the quickstart needs, and what the tests need in addition.
 BASIC_PACKAGES=(docker.io iptables nftables wireguard-tools iproute2 rsync iputils-arping mmdebstrap procps ca-certificates build-essential openssh-server sudo)
-PACKAGES=("${BASIC_PACKAGES[@]}" tini curl faketime strace busybox-static vde-switch vde-wirefilter patchelf docker-registry apache2-utils openssl pebble bind9 bind9-dnsutils)
+PACKAGES=("${BASIC_PACKAGES[@]}" tini curl faketime strace busybox-static vde-switch vde-wirefilter patchelf docker-registry apache2-utils openssl pebble bind9 bind9-dnsutils e2fsprogs xfsprogs)
 
 say() { printf '%s\n' "$*"; }
 is_root() { [ "$(id -u)" = 0 ]; }

@@ -20,6 +20,9 @@ use crate::suite::Scenario;
 const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("down", "nothing of it is left"),
     ("all-engines-host-loss", "its services stay"),
+    ("power-cuts", "its services stay, and their repository is gone"),
+    ("real-kernel", "its services stay, and their repository is gone"),
+    ("entry-ipv6", "its hosts keep their IPv6 addresses"),
     ("sso-issuer", "its services stay"),
     ("direct-path", "its services stay"),
     ("hung-app", "its services stay"),

@@ -29,7 +29,7 @@ pub const LAST_WRITES: u64 = 2 * WRITES_PER_SECOND;
 const READ_LATE_MS: u64 = 5_000;
 
 /// Where the hosts have the CA's certificate, for the connection strings of [`connections`].
-pub const CA: &str = "/var/lib/muster/scenario-ca.pem";
+pub const CA: &str = "/var/lib/scenario-ca.pem";
 
 /// A running writer.
 pub struct Writer {
@@ -56,8 +56,9 @@ impl Writer {
     /// It does not start.
     pub fn of(engine: &str, host: Host, name: &str, endpoints: &[String], port: u16) -> Result<Self> {
         let run = format!("{name}-{}", now_ms());
-        let config = format!("/var/lib/muster/{run}.json");
-        let ledger = format!("/var/lib/muster/{run}.ledger");
+        // Not on the data disk, which can stall or lose writes.
+        let config = format!("/var/lib/{run}.json");
+        let ledger = format!("/var/lib/{run}.ledger");
         let body = json!({
             "engine": engine,
             "endpoints": endpoints,
@@ -129,6 +130,13 @@ impl Writer {
     pub fn finish(mut self) -> Result<Value> {
         self.end()?;
         verified(&self.host, &self.config)
+    }
+
+    /// Records that it has lost power with its host, and need not be stopped.
+    #[must_use]
+    pub const fn powered_off(mut self) -> Self {
+        self.ended = true;
+        self
     }
 
     /// Stops it; nothing is compared.

@@ -165,6 +165,11 @@ impl Config {
         Ipv4Addr::new(self.net[0], self.net[1], index, 2)
     }
 
+    /// In the range for documentation, with a /64 for each host. The router ends in 1, and the host in 2.
+    pub fn ipv6_of(&self, index: u8, end: u16) -> std::net::Ipv6Addr {
+        [0x2001, 0xdb8, u16::from_be_bytes(self.net), index.into(), 0, 0, 0, end].into()
+    }
+
     pub(crate) fn router_of(&self, index: u8) -> Ipv4Addr {
         Ipv4Addr::new(self.net[0], self.net[1], index, 1)
     }

@@ -72,6 +72,9 @@ impl Disk {
             if !config.flavor.empty || config.flavor.seeded {
                 Golden::new(config).link_into(&self.dir.join("docker"))?;
             }
+            if config.flavor.own_disks {
+                crate::own_disks::create(self)?;
+            }
         }
         self.write_fresh_server(config, host, index)?;
         // Last: its presence says that the disk is complete.

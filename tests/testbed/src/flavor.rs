@@ -24,6 +24,9 @@ pub struct Flavor {
     /// An empty host starts with the golden store's images, as other hosts do.
     #[serde(default)]
     pub seeded: bool,
+    /// Muster and Docker have file systems that lose unsynced writes in a power cut.
+    #[serde(default)]
+    pub own_disks: bool,
 }
 
 /// The Docker Engine of a host.
@@ -64,7 +67,7 @@ impl Flavor {
             (docker, store) != (Docker::V20, Store::Containerd),
             "MUSTER_TB_STORE=containerd needs MUSTER_TB_DOCKER=26 or 28"
         );
-        Ok(Self { docker, store, empty, seeded: false })
+        Ok(Self { docker, store, empty, seeded: false, own_disks: false })
     }
 }
 

@@ -100,14 +100,15 @@ impl Host {
         self.engine_start()
     }
 
-    /// Cuts its power: the cable first, so that nobody hears a last word; then every process at once. Harmless when off.
+    /// Cuts its power: the cable first, so that no peer is notified; then its own disks, and every process. Harmless when off.
     pub fn kill(&self) -> Result<()> {
         let (top, name) = (self.config.cgroup(), &self.name);
         let (wan, cgroups, path) = (Wan::new(&self.config), self.cgroups()?, format!("{top}/{name}"));
         wan.unplug(self.index)?;
         self.repair_disk();
         if let Some(pid) = self.pid() {
-            signal(pid, Signal::KILL)?;
+            let dropped = self.drop_unsynced_writes();
+            signal(pid, Signal::KILL).and(dropped)?;
             // The signal reaches a frozen process only when it thaws.
             if cgroups.is_frozen(&top, name) {
                 cgroups.freeze(&top, name, false)?;
@@ -157,6 +158,11 @@ impl Host {
     /// A command that will run inside as its root, with a clean environment. The caller decides about streams and end.
     pub fn command<S: AsRef<str>>(&self, words: &[S]) -> Result<Command> {
         let pid = self.require_running()?;
+        if self.has_own_kernel() {
+            let environment = self.clean_environment();
+            return self
+                .over_ssh(environment.iter().map(String::as_str).chain(words.iter().map(AsRef::as_ref)));
+        }
         let mut command = self.cgroups()?.inside(&self.config.cgroup(), &self.name);
         command.args([
             "nsenter",
@@ -221,6 +227,9 @@ impl Host {
 
     /// Starts the engine and returns when it answers; harmless when it runs.
     pub fn engine_start(&self) -> Result<()> {
+        if self.has_own_kernel() {
+            return self.unit_start("docker");
+        }
         self.ask(Verb::Start, "docker")?;
         self.wait_for_engine()
     }
@@ -238,6 +247,9 @@ impl Host {
 
     /// Starts a unit. Errors: its condition is not met, it cannot be started, or it is not up within a minute.
     pub fn unit_start(&self, unit: &str) -> Result<()> {
+        if self.has_own_kernel() {
+            return checked(&mut self.command(&["systemctl", "start", unit])?, "", ENGINE).map(drop);
+        }
         let before = self.unit_status(unit)?.starts;
         self.ask(Verb::Start, unit)?;
         let failed = |unit: &UnitStatus| unit.state == UnitState::Resting && unit.starts > before;
@@ -294,6 +306,10 @@ impl Host {
         poll(GONE, || remove_tree(&self.disk.dir).ok()).map_or_else(|| remove_tree(&self.disk.dir), Ok)
     }
 
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
+    }
+
     pub(crate) fn index(&self) -> u8 {
         self.index
     }
@@ -322,6 +338,13 @@ impl Host {
         wan.join_segment(&self.namespace(), self.index).map(|()| wan.segment_address(253))
     }
 
+    /// Gives it a public IPv6 address, and returns that.
+    pub fn join_ipv6(&self) -> Result<std::net::Ipv6Addr> {
+        Wan::new(&self.config)
+            .join_ipv6(&self.namespace(), self.index)
+            .map(|()| self.config.ipv6_of(self.index, 2))
+    }
+
     fn boot(&self) -> Result<()> {
         // What a cut-off boot or kill left must be gone before the same names are used again.
         self.kill()?;
@@ -334,6 +357,10 @@ impl Host {
         let mut command = Command::new("setsid");
         let inner = self.cgroups()?.inside(&self.config.cgroup(), &self.name);
         command.arg("--fork").arg(inner.get_program()).args(inner.get_args()).args(["nsenter", &net, "--"]);
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        if self.has_own_kernel() {
+            return self.boot_own_kernel(command);
+        }
         command.args(self.clean_environment());
         command.args(self.config.environment().into_iter().map(|(key, value)| format!("{key}={value}")));
         command.args([
@@ -348,7 +375,6 @@ impl Host {
             "--",
         ]);
         command.arg(self.config.init_program()?).args(["init", &self.name]);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         ensure!(command.status().context("starting the first process")?.success(), "setsid failed");
         let up = poll(BOOT, || self.ask(Verb::Status, "").ok());
         ensure!(up.is_some(), "its supervisor does not come up; {}", self.tail("init"));
@@ -420,7 +446,7 @@ impl Host {
         Cgroups::detect()
     }
 
-    fn tail(&self, log: &str) -> String {
+    pub(crate) fn tail(&self, log: &str) -> String {
         let file = self.disk.log_file(log);
         let text = fs::read(&file).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);

@@ -97,7 +97,7 @@ fn mount_all(config: &Config, disk: &Disk, flavor: Flavor) -> Result<()> {
         fs::create_dir_all(target)?;
         mount_bind(disk.dir.join(name), target).with_context(|| format!("binding {target}"))?;
     }
-    crate::data_disk::mount(disk)?;
+    crate::own_disks::mount(disk)?;
     offer_engine(config, flavor)?;
     // A mount and not a link, because users other than root may be unable to reach the build directory.
     for tool in SYSTEMD_TOOLS {

@@ -238,7 +238,7 @@ impl Testbed {
     /// Never listed by `hosts`: no host can have a name with a dot.
     fn scratch(&self) -> Host {
         let mut config = Config::clone(&self.config);
-        config.flavor.empty = false;
+        (config.flavor.empty, config.flavor.own_disks) = (false, false);
         Host::new(Arc::new(config), SCRATCH, SCRATCH_INDEX)
     }
 

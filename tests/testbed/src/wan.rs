@@ -16,6 +16,7 @@ const TABLE: &str = "between_hosts";
 
 /// The bridge of the shared network, and the third byte of its addresses.
 const SEGMENT: (&str, u8) = ("segment", 250);
+const FORWARDS_IPV6: &str = "net.ipv6.conf.all.forwarding";
 const STEP: Duration = Duration::from_secs(15);
 
 /// The router and its faults.
@@ -86,6 +87,32 @@ impl<'a> Wan<'a> {
         )?;
         if has_link(Some(&wan), SEGMENT.0)? {
             self.join_segment(ns, index)?;
+        }
+        if run(self.enter().args(["sysctl", "-n", FORWARDS_IPV6]), "", STEP)?.stdout.trim() == "1" {
+            self.join_ipv6(ns, index)?;
+        }
+        Ok(())
+    }
+
+    /// Gives IPv6 to a host, to the machine, and to the hosts that boot later. Of the faults, only `filter` applies to it.
+    pub fn join_ipv6(&self, ns: &str, index: u8) -> Result<()> {
+        let (wan, all) = (self.namespace(), format!("{}/48", self.config.ipv6_of(0, 0)));
+        checked(self.enter().args(["sysctl", "-q", &format!("{FORWARDS_IPV6}=1")]), "", STEP)?;
+        batch(Some(&wan), &format!("route replace blackhole {all}\n"))?;
+        batch(None, &format!("route replace unreachable {all} metric 4096\n"))?;
+        let ends = [
+            (None, 0, self.root_link(), "root".to_owned(), all.as_str()),
+            (Some(ns), index, "eth0".to_owned(), link_of(index), "::/0"),
+        ];
+        for (ns, index, own, peer, routed) in ends {
+            let [router, address] = [1, 2].map(|end| self.config.ipv6_of(index, end));
+            batch(Some(&wan), &format!("addr replace {router}/64 dev {peer} nodad\n"))?;
+            batch(
+                ns,
+                &format!(
+                    "addr replace {address}/64 dev {own} nodad\nroute replace {routed} via {router} dev {own}\n"
+                ),
+            )?;
         }
         Ok(())
     }

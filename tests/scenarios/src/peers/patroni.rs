@@ -10,7 +10,6 @@ use serde_json::Value;
 use super::databases::Database;
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
-use crate::scenarios::partial_failures::site::DISK_GIB;
 use crate::specs;
 
 const CALL: Duration = Duration::from_secs(60);
@@ -33,7 +32,7 @@ impl Patroni {
         let testbed = super::another_testbed(platform, 'p')?;
         let hosts = testbed.up(3)?;
         for host in &hosts {
-            host.add_data_disk(DISK_GIB)?;
+            host.add_own_disks()?;
             exec(host, &["install", "-d", "-m", "777", "/var/lib/muster/etcd", "/var/lib/muster/postgres"])?;
         }
         let plain = Self { testbed, hosts };

@@ -13,6 +13,7 @@ pub mod network;
 pub mod partial_failures;
 pub mod platform;
 pub mod postgres;
+pub mod real_kernel;
 pub mod redis;
 pub mod s3;
 pub mod security;

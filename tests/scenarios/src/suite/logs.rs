@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::platform::Platform;
 
-/// Copies the logs of all units, containers and writers to `directory/HOST/`. It reads the disks, so a host may be down.
+/// Copies the logs of all units, containers and writers to `directory/HOST/`. A host may be down.
 pub(super) fn save(platform: &Platform, directory: &Path) -> Result<()> {
     if directory.exists() {
         fs::remove_dir_all(directory)?;
@@ -16,12 +16,12 @@ pub(super) fn save(platform: &Platform, directory: &Path) -> Result<()> {
     for host in platform.hosts()? {
         let target = directory.join(host.name());
         fs::create_dir_all(&target)?;
-        let files = host.dir().join("muster").read_dir()?.flatten();
+        let files = host.dir().join("var-lib/upper").read_dir()?.flatten();
         let ledgers = files.filter(|file| file.path().extension().is_some_and(|end| end == "ledger"));
         for log in host.dir().join("log").read_dir()?.flatten().chain(ledgers) {
             fs::copy(log.path(), target.join(log.file_name()))?;
         }
-        let containers = host.dir().join("docker/containers").read_dir().into_iter().flatten().flatten();
+        let containers = host.var_lib().join("docker/containers").read_dir().into_iter().flatten().flatten();
         for (name, text) in containers.filter_map(|entry| container_log(&entry.path())) {
             fs::write(target.join(format!("{name}.log")), text)?;
         }

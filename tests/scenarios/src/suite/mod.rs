@@ -8,6 +8,7 @@ pub mod show;
 mod tables;
 
 use anyhow::Result;
+use muster_testbed::Testbed;
 use serde_json::Value;
 
 pub use self::tables::all;
@@ -18,8 +19,10 @@ use crate::platform::Platform;
 pub enum Tier {
     /// In every `tests/run`.
     Commit,
-    /// Only in `tests/run --all`.
+    /// Only in `tests/run --all`. Its hosts lose unsynced writes in a power cut.
     Full,
+    /// Only in `tests/vm/run`: one of its hosts is a virtual machine.
+    Vm,
 }
 
 /// A test on a platform of emulated hosts.
@@ -51,7 +54,9 @@ impl Scenario {
         if std::env::var_os("MUSTER_SHOW_HOSTS").is_none() {
             platform.settings.hosts = self.hosts;
         }
-        Ok(platform)
+        let mut config = platform.testbed.config().clone();
+        config.flavor.own_disks = self.tier == Tier::Full;
+        Ok(Platform { testbed: Testbed::new(config)?, ..platform })
     }
 }
 

@@ -43,16 +43,17 @@ pub fn run(options: &Options) -> Result<bool> {
     for table in TABLES {
         let selected = table.scenarios.iter().filter(|scenario| names.contains(&scenario.name));
         crate::image_sets::select(selected.clone());
-        // The size of the platform that the previous scenario has left in order.
+        // The size and tier of the platform that the previous scenario has left in order.
         let mut reusable = None;
         for scenario in selected {
             let platform = scenario.platform()?;
-            if reusable != Some(scenario.hosts) {
+            if reusable != Some((scenario.hosts, scenario.tier)) {
                 platform.testbed.down(false, false).context("removing the previous platform")?;
             }
             let start = Instant::now();
             let result = attempt(&platform, table, scenario);
-            reusable = (result.is_ok() && !ends_the_platform(scenario)).then_some(scenario.hosts);
+            reusable =
+                (result.is_ok() && !ends_the_platform(scenario)).then_some((scenario.hosts, scenario.tier));
             failed.extend(result.is_err().then_some(scenario.name));
             report.record(scenario.name, start.elapsed(), &result);
             options.junit.iter().try_for_each(|path| report.write(path))?;

@@ -10,7 +10,7 @@ pub struct Selection {
     /// Only these scenarios.
     #[arg(conflicts_with = "all")]
     names: Vec<String>,
-    /// Every scenario.
+    /// The commit tier and the full tier.
     #[arg(long)]
     all: bool,
     /// Only part K of N, counted from 1.
@@ -35,7 +35,7 @@ impl Selection {
             bail!("no scenario {name}; `tests/show` lists them");
         }
         let is_wanted = |one: &&Scenario| match &self.names[..] {
-            [] => self.all || one.tier == Tier::Commit,
+            [] => one.tier == Tier::Commit || self.all && one.tier == Tier::Full,
             names => names.iter().any(|name| name == one.name),
         };
         let names: Vec<_> = all().filter(is_wanted).map(|one| one.name).collect();
@@ -56,7 +56,7 @@ mod tests {
         let shard =
             |part| Selection { all: true, shard: Some((part, 7)), names: Vec::new() }.names().unwrap();
         let names: Vec<_> = (1..=7).flat_map(shard).collect();
-        assert_eq!(names, all().map(|one| one.name).collect::<Vec<_>>());
+        assert_eq!(names, all().filter(|one| one.tier != Tier::Vm).map(|one| one.name).collect::<Vec<_>>());
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len(), "a name is used twice");
     }
 

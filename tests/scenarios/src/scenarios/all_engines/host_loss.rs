@@ -23,7 +23,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     act: run,
 }];
 
-const SERVICES: &str = "  db: { kind: postgres }
+pub(super) const SERVICES: &str = "  db: { kind: postgres }
   rows: { kind: mariadb }
   keys: { kind: redis }
   files: { kind: s3 }

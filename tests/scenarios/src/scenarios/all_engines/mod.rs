@@ -13,6 +13,7 @@ pub mod noisy_network;
 pub mod one_writer;
 pub mod outside;
 pub mod platform;
+pub mod power_cuts;
 pub mod rollback;
 pub mod singles;
 pub mod unreachable_host;

@@ -120,7 +120,8 @@ pub fn writers(platform: &Platform, host: &Host) -> Result<Vec<(String, Writer)>
 pub fn start_writers(platform: &Platform, host: &Host) -> Result<Vec<(String, Writer)>> {
     let status = platform.status()?;
     let mut all = Vec::new();
-    let engines = written(&status).filter(|service| service.kind.as_str() != "app");
+    let engines =
+        written(&status).filter(|service| !matches!(service.kind.as_str(), "app" | "gateway" | "backup"));
     for (port, service) in (FIRST_PORT..).zip(engines) {
         let name = service.name.as_str();
         let endpoints = connections_of(platform, name, "write")?;

@@ -1,7 +1,7 @@
 //! HTTPS clients on the machine, which connect to one gateway host whatever the name is: curl, and plain TLS for load.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -63,7 +63,11 @@ impl Client {
     }
 
     /// Sends one request to `gateway`. `options` are curl's, such as `--data` or `--cookie-jar`.
-    pub fn request(&self, gateway: Ipv4Addr, url: &str, options: &[&str]) -> Result<Response> {
+    pub fn request(&self, gateway: impl Into<IpAddr>, url: &str, options: &[&str]) -> Result<Response> {
+        let gateway = match gateway.into() {
+            IpAddr::V4(address) => address.to_string(),
+            IpAddr::V6(address) => format!("[{address}]"),
+        };
         let output = Command::new("curl")
             .args(["--disable", "--silent", "--show-error", "--noproxy", "*", "--max-time", "30"])
             .args(["--connect-to", &format!("::{gateway}:"), "--cacert"])
@@ -95,7 +99,14 @@ impl Client {
     }
 
     /// The same, and the response must have this status.
-    pub fn expect(&self, status: u16, gateway: Ipv4Addr, url: &str, options: &[&str]) -> Result<Response> {
+    pub fn expect(
+        &self,
+        status: u16,
+        gateway: impl Into<IpAddr>,
+        url: &str,
+        options: &[&str],
+    ) -> Result<Response> {
+        let gateway = gateway.into();
         let response = self.request(gateway, url, options)?;
         ensure!(
             response.status == status,

@@ -85,7 +85,7 @@ fn cloned(platform: &Platform, clone: &Host) -> Result<Value> {
 /// The agent's directory of a host that runs, as a backup has it. Tried again if a file went meanwhile.
 fn copy(host: &Host, clone: &Host) -> Result<()> {
     wait("a copy", SOON, || {
-        let (from, to) = (host.dir().join("muster/agent"), clone.dir().join("muster"));
+        let (from, to) = (host.var_lib().join("muster/agent"), clone.var_lib().join("muster"));
         let out = Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]).output()?;
         ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
         Ok(())

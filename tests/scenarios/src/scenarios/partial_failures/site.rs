@@ -12,9 +12,6 @@ use crate::scenarios::all_engines::platform::whole;
 use crate::specs;
 use crate::writer::LAST_WRITES;
 
-/// The size of each host's data disk.
-pub const DISK_GIB: u32 = 8;
-
 /// A service with default settings.
 #[derive(Debug, Clone, Copy)]
 pub struct Engine {
@@ -49,7 +46,7 @@ pub const ENGINES: [Engine; 5] = [POSTGRES, GALERA, CLUSTER, REPLICATED, S3];
 pub fn prepare(platform: &Platform) -> Result<()> {
     platform.up()?;
     step("each host gets a data disk", || {
-        platform.hosts()?.iter().try_for_each(|host| host.add_data_disk(DISK_GIB))?;
+        platform.hosts()?.iter().try_for_each(Host::add_own_disks)?;
         settle(platform).map(drop)
     })
 }

@@ -165,7 +165,7 @@ fn from(
 
 /// What a host's agent was told last.
 pub(crate) fn plan(host: &Host) -> Result<HostPlan> {
-    let text = fs::read_to_string(host.dir().join("muster/agent/plan.json"))?;
+    let text = fs::read_to_string(host.var_lib().join("muster/agent/plan.json"))?;
     serde_json::from_str(&text).context("the stored plan")
 }
 

@@ -139,7 +139,7 @@ fn canary_secrets(platform: &Platform) -> Result<Value> {
     let status = wait_whole(platform)?;
     for host in platform.hosts()? {
         // What clients of other scenarios left behind: their connection strings are theirs, not the platform's.
-        exec(&host, &["sh", "-c", "rm -f /var/lib/muster/*.json /var/lib/muster/*.ledger"])?;
+        exec(&host, &["sh", "-c", "rm -f /var/lib/*-[0-9]*.json /var/lib/*.ledger"])?;
     }
     let mut secrets = collected(platform, &status)?;
     let names: BTreeSet<String> = secrets.iter().map(|(name, _)| name.clone()).collect();
@@ -186,7 +186,7 @@ fn judge(search: Search, secrets: usize, begin: Instant) -> Result<Value> {
 fn of_hosts(platform: &Platform) -> Result<Vec<(String, Vec<u8>)>> {
     let mut all = BTreeSet::new();
     for host in platform.hosts()? {
-        let state = host.dir().join("muster");
+        let state = host.var_lib().join("muster");
         let key = SealKey::load(&state.join("agent/seal.key"))?;
         let sealed = fs::read(state.join("agent/secrets.sealed")).context("the agent's secrets")?;
         let plain = key.open(&sealed, b"muster agent secrets")?;
@@ -276,7 +276,7 @@ fn containers(host: &Host, search: &mut Search) -> Result<()> {
         }
         let layer = about[0]["GraphDriver"]["Data"]["UpperDir"].as_str().unwrap_or_default();
         if let Some(inside) = layer.strip_prefix("/var/lib/docker/") {
-            search.tree(LAYER, &place, &host.dir().join("docker").join(inside))?;
+            search.tree(LAYER, &place, &host.var_lib().join("docker").join(inside))?;
         }
     }
     Ok(())
@@ -285,7 +285,10 @@ fn containers(host: &Host, search: &mut Search) -> Result<()> {
 /// Programs under `/usr/local` and image layers are left out: nothing is written there.
 fn disks(host: &Host, search: &mut Search) -> Result<()> {
     let name = host.name();
-    for folder in ["muster", "etc-muster", "etc-docker", "etc/upper", "var-lib/upper", "docker/containers"] {
+    for folder in ["muster", "docker/containers"] {
+        search.tree(DISK, &format!("{name}:/{folder}"), &host.var_lib().join(folder))?;
+    }
+    for folder in ["etc-muster", "etc-docker", "etc/upper", "var-lib/upper"] {
         search.tree(DISK, &format!("{name}:/{folder}"), &host.dir().join(folder))?;
     }
     search.look(
@@ -304,7 +307,7 @@ fn disks(host: &Host, search: &mut Search) -> Result<()> {
 
 /// What the agent keeps for a rebuild, which is packed on its disk.
 fn keepsake(host: &Host) -> Result<String> {
-    let file = fs::read(host.dir().join("muster/agent/keepsake.json")).context("the agent's keepsake")?;
+    let file = fs::read(host.var_lib().join("muster/agent/keepsake.json")).context("the agent's keepsake")?;
     let kept: Value = serde_json::from_slice(&file).context("the agent's keepsake")?;
     let packed = STANDARD.decode(kept["body"].as_str().context("a keepsake without a body")?)?;
     let mut text = String::new();
@@ -448,7 +451,7 @@ impl Planted {
         ];
         planted.take_away();
         planted.host.docker(&words, Duration::from_secs(60))?;
-        planted.write(&planted.host.dir().join("muster/agent/canary"), &hex::encode(plain("disk")))?;
+        planted.write(&planted.host.var_lib().join("muster/agent/canary"), &hex::encode(plain("disk")))?;
         planted.write(&host_root(&planted.host)?.join("run/canary"), &plain("memory"))?;
         planted.write(&planted.host.dir().join("log/canary.log"), &plain("log"))?;
         let member =
@@ -473,7 +476,7 @@ impl Planted {
 
     fn take_away(&self) {
         self.host.docker(&["rm", "-f", PLANT], Duration::from_secs(60)).ok();
-        fs::remove_file(self.host.dir().join("muster/agent/canary")).ok();
+        fs::remove_file(self.host.var_lib().join("muster/agent/canary")).ok();
         fs::remove_file(self.host.dir().join("log/canary.log")).ok();
         if let Ok(root) = host_root(&self.host) {
             fs::remove_file(root.join("run/canary")).ok();

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{AddrParseError, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::{Child, Command};
+use std::str::FromStr;
 
 use anyhow::{Context, Result, ensure};
 
@@ -48,7 +49,7 @@ impl Bind {
             r#"include "muster"; controls {{ }};
             options {{ listen-on port {} {{ {ip}; }}; listen-on-v6 {{ none; }}; pid-file none; session-keyfile none;
                 recursion no; notify no; dnssec-validation no; }};
-            zone "example.test" {{ type primary; file "zone"; update-policy {{ grant muster zonesub A TXT; }}; }};"#,
+            zone "example.test" {{ type primary; file "zone"; update-policy {{ grant muster zonesub A AAAA TXT; }}; }};"#,
             address.port()
         );
         fs::write(dir.join("named.conf"), config)?;
@@ -82,11 +83,19 @@ impl Bind {
     }
 
     pub fn resolve(&self, name: &str) -> Result<BTreeSet<Ipv4Addr>> {
+        self.records(name, "A")
+    }
+
+    pub fn records<T: Ord + FromStr<Err = AddrParseError>>(
+        &self,
+        name: &str,
+        kind: &str,
+    ) -> Result<BTreeSet<T>> {
         let server = [format!("@{}", self.address.ip()), format!("-p{}", self.address.port())];
-        let output = Command::new("dig").args(server).args(["+short", "+tries=1", name]).output()?;
+        let output = Command::new("dig").args(server).args(["+short", "+tries=1", name, kind]).output()?;
         String::from_utf8(output.stdout)?
             .lines()
-            .map(|line| line.parse().with_context(|| line.to_owned()))
+            .map(|line| line.parse::<T>().with_context(|| line.to_owned()))
             .collect()
     }
 

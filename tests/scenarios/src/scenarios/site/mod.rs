@@ -4,6 +4,7 @@ mod bind;
 mod entry;
 mod health;
 mod imported;
+mod ipv6;
 mod standby;
 mod visitor;
 pub mod volumes;
@@ -29,6 +30,16 @@ pub const SCENARIOS: &[Scenario] = &[
         runs: 3,
         medians: &[],
         act: entry::run,
+    },
+    Scenario {
+        name: "entry-ipv6",
+        what: "over IPv6, a visitor gets the site with an ACME certificate and under its own address; AAAA records follow health",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &["traefik"],
+        runs: 3,
+        medians: &[],
+        act: ipv6::run,
     },
     Scenario {
         name: "true-health",
@@ -108,7 +119,7 @@ pub fn fresh_standby(platform: &Platform, service: &str) -> Result<StandbyView> 
     })
 }
 
-fn remove(platform: &Platform, services: &[&str]) -> Result<()> {
+pub fn remove(platform: &Platform, services: &[&str]) -> Result<()> {
     services.iter().try_for_each(|name| {
         platform.cli.run(&["--yes", "service", "remove", name, "--destroy-data"]).map(drop)
     })

@@ -18,7 +18,7 @@ use super::{SOON, fresh_standby, place_of, remove, shell};
 use crate::cases;
 use crate::clock::{now_ms, step, wait};
 use crate::platform::{Platform, exec};
-use crate::scenarios::partial_failures::site::{DISK_GIB, settle};
+use crate::scenarios::partial_failures::site::settle;
 use crate::specs;
 
 /// Appends the query of a request to a file, and responds once that is on the disk.
@@ -49,10 +49,6 @@ const LARGE_PACKETS: &str = "udp dport 51820 meta length > 1000";
 const FILLER: &str = "/var/lib/muster/filler";
 
 pub fn run(platform: &Platform) -> Result<Value> {
-    step("each host gets a data disk", || {
-        platform.hosts()?.iter().try_for_each(|host| host.add_data_disk(DISK_GIB))?;
-        settle(platform)
-    })?;
     step("10,000 files", || apply(platform, "").and_then(|_| shell(platform, "notes", FILL)))?;
     let all: [(&str, &dyn Fn() -> Result<Value>); 5] = [
         ("sparse-move", &|| Ok(json!({ "sent_mib": sparse_move(platform)? }))),

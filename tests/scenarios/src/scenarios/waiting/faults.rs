@@ -151,13 +151,17 @@ fn lossy_host(site: &Site<'_>, host: &Host) -> Result<()> {
     site.platform.testbed.heal().and(moved)
 }
 
-fn outage(site: &Site<'_>, host: &Host, late: u64) -> Result<()> {
+/// All hosts lose power at once.
+pub fn cut_power(platform: &Platform) -> Result<()> {
     std::thread::scope(|scope| {
-        let cuts: Vec<_> =
-            site.platform.hosts()?.into_iter().map(|it| scope.spawn(move || it.kill())).collect();
+        let cuts: Vec<_> = platform.hosts()?.into_iter().map(|it| scope.spawn(move || it.kill())).collect();
         cuts.into_iter()
             .try_for_each(|cut| cut.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })?;
+    })
+}
+
+fn outage(site: &Site<'_>, host: &Host, late: u64) -> Result<()> {
+    cut_power(site.platform)?;
     others(site.platform, host)?.iter().try_for_each(Host::start)?;
     seconds(late);
     if late > 0 {

@@ -1,18 +1,17 @@
 //! Faults for which an automatic repair must cost no more than waiting, as a client outside the platform sees them.
 
 mod faults;
-mod site;
+pub mod site;
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-pub use self::faults::shared_mesh_outage;
 use self::faults::{CASES, Case, Expected};
+pub use self::faults::{cut_power, shared_mesh_outage};
 use self::site::{Site, Store};
 use crate::cases;
 use crate::clock::now_ms;
 use crate::scenarios::install::tutorial;
-use crate::scenarios::partial_failures::site::DISK_GIB;
 use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
@@ -23,7 +22,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     images: &["traefik", "backup", "backup-postgres-17"],
     runs: 3,
     medians: &[],
-    act: |platform| tutorial::with_app(platform, |host| host.add_data_disk(DISK_GIB), run),
+    act: |platform| tutorial::with_app(platform, run),
 }];
 
 /// The most that a lost host may cost, in milliseconds of writes.
@@ -89,8 +88,9 @@ impl Site<'_> {
     fn observe(&self, case: &Case) -> Result<Sample> {
         let primary = || self.platform.leader("db").map(|(member, _)| member.slot);
         let (host, first_primary, begin) = (self.prepare()?, primary()?, now_ms());
-        let [volume, database] =
-            self.appending(|| (case.inject)(self, &host).and_then(|()| self.settle()))?;
+        let [volume, database] = self.appending([Store::Volume, Store::Database], || {
+            (case.inject)(self, &host).and_then(|()| self.settle())
+        })?;
         let (volume, database) =
             (self.writes(Store::Volume, volume)?, self.writes(Store::Database, database)?);
         let mut repairs = faults::events(self.platform, begin)?;

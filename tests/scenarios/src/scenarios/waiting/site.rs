@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use muster_model::view::ProblemType;
 use muster_testbed::Host;
 use rustls::ClientConfig;
@@ -25,7 +25,7 @@ const WIKI_DOMAIN: &str = "wiki.example.test";
 const INTERVAL: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// `/cgi-bin/append?LINE` responds once the line is on the disk.
-const WIKI: &str = r#"  wiki:
+pub const WIKI: &str = r#"  wiki:
     kind: app
     image: muster/busybox:1.35
     networks: [proxy]
@@ -71,8 +71,12 @@ impl<'a> Site<'a> {
         fs::write(&file, fs::read_to_string(&file)?.replacen("\n  edge:\n", &edge, 1))?;
         site.reader.skip_to("Back up");
         site.back_up()?;
-        let client = site.pebble.client();
-        Ok(Self { platform: site.platform, address, tls: client.tls()?, client })
+        Self::at(site.platform, address, site.pebble.client())
+    }
+
+    /// A site whose gateway has this address.
+    pub fn at(platform: &'a Platform, address: Ipv4Addr, client: Client) -> Result<Self> {
+        Ok(Self { platform, address, tls: client.tls()?, client })
     }
 
     pub fn app_host(&self) -> Result<Host> {
@@ -117,8 +121,12 @@ impl<'a> Site<'a> {
     }
 
     /// Appends five lines a second to each store, from ten seconds before `act` until its end. Returns the acknowledged
-    /// lines of the volume and of the database.
-    pub fn appending(&self, act: impl FnOnce() -> Result<()>) -> Result<[Vec<u64>; 2]> {
+    /// lines of each.
+    pub fn appending<const N: usize>(
+        &self,
+        stores: [Store; N],
+        act: impl FnOnce() -> Result<()>,
+    ) -> Result<[Vec<u64>; N]> {
         let is_over = AtomicBool::new(false);
         let visit = &|store| {
             let mut lines = Vec::new();
@@ -129,17 +137,29 @@ impl<'a> Site<'a> {
             lines
         };
         std::thread::scope(|scope| {
-            let clients = [Store::Volume, Store::Database].map(|store| scope.spawn(move || visit(store)));
+            let clients = stores.map(|store| scope.spawn(move || visit(store)));
             sleep(Duration::from_secs(10));
             let result = act();
             is_over.store(true, Ordering::Relaxed);
-            let [volume, database] = clients.map(|client| {
-                let lines = client.join().map_err(|_| anyhow!("the client panicked"))?;
-                ensure!(lines.len() >= 10, "only {} lines were acknowledged", lines.len());
-                Ok(lines)
-            });
-            result.and_then(|()| Ok([volume?, database?]))
+            let lines =
+                clients.map(|client| client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+            result?;
+            ensure!(
+                lines.iter().all(|lines| lines.len() >= 10),
+                "too few lines were acknowledged: {lines:?}"
+            );
+            Ok(lines)
         })
+    }
+
+    /// Appends to the volume during `act`, which must lose no acknowledged line. Returns their number.
+    pub fn keeps_lines(&self, act: impl FnOnce() -> Result<()>) -> Result<usize> {
+        wait("the wiki", SOON, || self.append(Store::Volume))?;
+        let [acknowledged] = self.appending([Store::Volume], act)?;
+        let stored = self.lines(Store::Volume)?;
+        let lost = acknowledged.iter().filter(|line| !stored.contains(line)).count();
+        ensure!(lost == 0, "{lost} of {} acknowledged lines are lost", acknowledged.len());
+        Ok(acknowledged.len())
     }
 
     /// The lines that the site serves.

@@ -141,6 +141,23 @@ fn run(platform: &Platform) -> Result<Value> {
         ensure!(failed.is_empty(), "{failed}");
         Ok(())
     })?;
+    step("the server knows every time zone that `plan` accepts", || {
+        let zones = include_str!("../../../../../coordinator/kinds/src/postgres/timezones.txt");
+        let statements =
+            Vec::from_iter(zones.lines().map(|zone| format!("SET timezone = '{zone}'"))).join(";");
+        platform.cli.run(&[
+            "exec",
+            "orders/1",
+            "--",
+            "psql",
+            "-h",
+            "/run/postgresql",
+            "-U",
+            "postgres",
+            "-c",
+            &statements,
+        ])
+    })?;
     step("`defaults: 2` on existing data", || {
         platform.apply(&spec(platform, SOURCE, ""))?;
         let failed = failures(platform, "old", &["extension_comment"])?;

@@ -3,7 +3,7 @@
 mod builders;
 mod images;
 mod migrations;
-mod project;
+pub mod project;
 mod rollouts;
 
 use anyhow::{Result, ensure};

@@ -10,7 +10,6 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use muster_testbed::Host;
 use serde_json::Value;
 
 pub use self::page::DOMAIN;
@@ -32,14 +31,14 @@ pub const TUTORIAL: Scenario = Scenario {
     images: &["backup", "backup-postgres-17", "traefik"],
     runs: 1,
     medians: &[],
-    act: |platform| with_app(platform, |_| Ok(()), rest),
+    act: |platform| with_app(platform, rest),
 };
 
 pub const DEPLOYS: Scenario = Scenario {
     name: "tutorial-deploys",
     what: "twenty deploys of the tutorial's app under load, five of them broken, fail no request and leave few images",
     images: &["traefik"],
-    act: |platform| with_app(platform, |_| Ok(()), deploys::run),
+    act: |platform| with_app(platform, deploys::run),
     ..TUTORIAL
 };
 
@@ -66,15 +65,10 @@ const SOON: Duration = Duration::from_secs(90);
 const ONE_NOTE: &str = "My notes\nfirst note\n";
 const TWO_NOTES: &str = "My notes\nfirst note\nsecond note\n";
 
-/// Follows the tutorial until the app serves. `equip` changes each host while it is still empty.
-pub fn with_app(
-    platform: &Platform,
-    equip: fn(&Host) -> Result<()>,
-    then: fn(Site<'_>) -> Result<Value>,
-) -> Result<Value> {
+/// Follows the tutorial until the app serves.
+pub fn with_app(platform: &Platform, then: fn(Site<'_>) -> Result<Value>) -> Result<Value> {
     let testbed = seeded_testbed(platform)?;
     let booted = step("three empty hosts", || testbed.up(3))?;
-    booted.iter().try_for_each(equip)?;
     let hosts = [0, 1, 2].map(|index| booted[index].address());
     let pebble = Pebble::start(platform, hosts[0], Duration::from_secs(90 * 86_400))?;
     let repository = Repository::start(platform)?;

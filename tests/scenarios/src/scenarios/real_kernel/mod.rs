@@ -1,0 +1,87 @@
+//! Platforms whose last host is a virtual machine, with systemd, cgroup v2, AppArmor, kernel WireGuard and a single disk.
+
+mod drills;
+pub mod engines;
+mod site;
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use muster_testbed::Host;
+
+use crate::clock::{step, wait};
+use crate::platform::{Platform, exec};
+use crate::scenarios::partial_failures::site::{is_primary, settle};
+use crate::suite::{Scenario, Tier};
+
+pub const SITE: Scenario = Scenario {
+    name: "real-kernel",
+    what: "a virtual machine with PostgreSQL's primary, a floating address and an app's volume: backups, drills, a reboot and a power cut",
+    tier: Tier::Vm,
+    // The virtual machine has no time for a coordinator beside this site.
+    hosts: 4,
+    images: &["traefik", "backup", "backup-postgres-17"],
+    runs: 1,
+    medians: &[],
+    act: site::run,
+};
+
+pub const ENGINES: Scenario = Scenario {
+    name: "real-kernel-engines",
+    what: "MariaDB, Redis and S3 in turn, on a virtual machine with a coordinator and its data on LUKS, which loses power under writes",
+    hosts: 3,
+    images: &["mariadb-11", "minio", "redis-8"],
+    act: engines::run,
+    ..SITE
+};
+
+/// The virtual machine has one processor, and slow system calls.
+const TIMINGS: &str = "detection: wan\n";
+const PATIENCE: Duration = Duration::from_secs(420);
+
+fn machine(platform: &Platform) -> Result<Host> {
+    platform.hosts()?.pop().filter(Host::has_own_kernel).context("no virtual machine")
+}
+
+fn script(host: &Host, text: &str) -> Result<String> {
+    exec(host, &["sh", "-ec", text]).map(|output| output.trim().to_owned())
+}
+
+fn boot(platform: &Platform) -> Result<()> {
+    let hosts = platform.boot()?;
+    hosts.iter().try_for_each(|host| host.join_segment().map(drop))?;
+    step("the virtual machine boots", || hosts.last().context("no host")?.add_own_kernel())
+}
+
+pub fn prepare(platform: &Platform) -> Result<()> {
+    boot(platform)?;
+    crate::scenarios::gateway::prepare(platform)?;
+    let facts = "grep -x systemd /proc/1/comm; test -e /sys/fs/cgroup/cgroup.controllers; ip -d link show muster0 | grep -w wireguard";
+    script(&machine(platform)?, facts).map(drop)
+}
+
+/// Moves a service's primary to the virtual machine.
+fn move_primary(platform: &Platform, service: &str) -> Result<()> {
+    settle(platform)?;
+    let (host, mut members) = (machine(platform)?, platform.service(service)?.members);
+    members.retain(|member| member.host.as_str() == host.name());
+    if !members.iter().any(is_primary) {
+        let slot = members.first().context("it has no member there")?.slot.index.to_string();
+        platform.cli.run(&["--yes", "service", "switchover", service, "--to", &slot])?;
+        settle(platform)?;
+    }
+    Ok(())
+}
+
+fn reboot(host: &Host) -> Result<()> {
+    let boot = || script(host, "cat /proc/sys/kernel/random/boot_id");
+    let before = boot()?;
+    // The connection can close before the command returns.
+    host.exec(&["systemctl", "reboot"])?;
+    wait("the next boot", PATIENCE, || {
+        sleep(Duration::from_secs(3));
+        ensure!(boot()? != before, "it is still running");
+        Ok(())
+    })
+}
