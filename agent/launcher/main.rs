@@ -3,6 +3,7 @@
 //! It runs inside application containers. `agent/build.rs` links it statically, so it must have no dependencies.
 
 mod protocol;
+mod trial;
 
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -12,19 +13,22 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 use std::{env, fs, process, thread};
 
-use protocol::{ENV_FILE, EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, IDLE, PREFIX};
+use protocol::{ENV_FILE, EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, IDLE, PREFIX, TRIAL};
 
 /// An idle container exits after this time without a command, so that none remains if the leader fails before sending one.
 const IDLE_LIMIT: Duration = Duration::from_secs(60);
 
 fn main() -> ExitCode {
-    if env::args_os().nth(1).is_some_and(|first| first == IDLE) {
-        idle();
-        return ExitCode::SUCCESS;
+    match env::args_os().nth(1).unwrap_or_default().to_str() {
+        Some(IDLE) => idle(),
+        Some(TRIAL) => trial::run(),
+        _ => {
+            let (code, message) = launch();
+            eprintln!("{PREFIX}{message}");
+            return ExitCode::from(code);
+        }
     }
-    let (code, message) = launch();
-    eprintln!("{PREFIX}{message}");
-    ExitCode::from(code)
+    ExitCode::SUCCESS
 }
 
 fn idle() {

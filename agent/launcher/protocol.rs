@@ -13,3 +13,11 @@ pub const EXIT_NOT_EXECUTABLE: u8 = 126;
 pub const EXIT_NOT_FOUND: u8 = 127;
 /// In place of a program: keep the container running while it has other processes.
 pub const IDLE: &str = "--muster-idle";
+/// In place of a program: check the container, and print `CHECK ok` or `CHECK ERROR` for each of [`TRIAL_CHECKS`].
+pub const TRIAL: &str = "--muster-trial";
+/// The checks of a trial.
+pub const TRIAL_CHECKS: [&str; 3] = ["signals", "memory", "dns"];
+/// The name of a trial's container, which it looks up.
+pub const TRIAL_NAME: &str = "trial-of-muster";
+/// Its memory limit.
+pub const TRIAL_MEMORY: i64 = 48 << 20;

@@ -15,7 +15,7 @@ KINDS = HERE.parents[1] / "coordinator/kinds/src"
 GOLDEN = HERE.parent / "golden"
 PREFIX = "/muster/test/db/"
 UID = 5432
-EXTENSIONS = {"extensions.py": "launcher.py", "rewind.py": "rewind.py"}
+EXTENSIONS = {"extensions.py": "launcher.py", "rewind.py": "rewind.py", "first_start.py": "first_start.py"}
 PASSWORD = "password"
 ROLES = f"""CREATE ROLE app LOGIN PASSWORD '{PASSWORD}'; CREATE ROLE muster_probe LOGIN CONNECTION LIMIT 4 PASSWORD '{PASSWORD}';
 CREATE TABLE ledger (entry text PRIMARY KEY); GRANT ALL ON ledger TO app;"""

@@ -79,6 +79,7 @@ def check_hetzner(name: str, request: Any, status: int, reply: Any) -> None:
         "GET /servers": client.servers.get_list,
         "GET /floating_ips": addresses.get_list,
         "GET /floating_ips/7": lambda: addresses.get_by_id(7),
+        "PUT /floating_ips/7": lambda: addresses.update(FloatingIP(7)),
         "POST /floating_ips/7/actions/assign": lambda server: addresses.assign(FloatingIP(7), Server(server)),
         "POST /floating_ips/7/actions/unassign": lambda: addresses.unassign(FloatingIP(7)),
         "GET /actions/13": lambda: client.actions.get_by_id(13),

@@ -18,4 +18,10 @@ trap 'trap "" HUP INT PIPE TERM; set_all THAWED 0 "$@"' EXIT
 trap 'exit 1' HUP INT PIPE TERM
 set_all FROZEN 1 "$@"
 echo
-timeout "$limit" cat
+# The thaw does not wait for `timeout`, which in uutils notices an exit only every 100 ms.
+timeout "$limit" sh -c 'cat; echo' | {
+    read -r _
+    ended=$?
+    set_all THAWED 0 "$@"
+    exit $ended
+}

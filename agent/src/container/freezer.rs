@@ -46,7 +46,7 @@ fn candidates(groups: &str) -> Vec<PathBuf> {
 /// # Errors
 /// The switch cannot be written.
 pub fn freeze(switch: &Path) -> Result<(), String> {
-    set(switch, "FROZEN", "1")
+    set(switch, if switch.ends_with(STATE) { "FROZEN" } else { "1" })
 }
 
 /// All go on; a container that is gone needs nothing.
@@ -54,7 +54,13 @@ pub fn freeze(switch: &Path) -> Result<(), String> {
 /// # Errors
 /// The switch cannot be written.
 pub fn thaw(switch: &Path) -> Result<(), String> {
-    if switch.exists() { set(switch, "THAWED", "0") } else { Ok(()) }
+    if switch.exists() { set(switch, thawed(switch)) } else { Ok(()) }
+}
+
+/// What is written to a switch to thaw its processes.
+#[must_use]
+pub fn thawed(switch: &Path) -> &'static str {
+    if switch.ends_with(STATE) { "THAWED" } else { "0" }
 }
 
 /// Whether the cgroup of this process is frozen, as after `docker pause`.
@@ -72,8 +78,7 @@ pub fn has_frozen(switch: &Path) -> bool {
     fs::read_to_string(file).is_ok_and(|text| text.lines().any(|line| matches!(line, "FROZEN" | "frozen 1")))
 }
 
-fn set(switch: &Path, first: &str, second: &str) -> Result<(), String> {
-    let word = if switch.ends_with(STATE) { first } else { second };
+fn set(switch: &Path, word: &str) -> Result<(), String> {
     fs::write(switch, word).map_err(|error| format!("{}: {error}", switch.display()))
 }
 
@@ -94,6 +99,20 @@ mod tests {
         let second = candidates("0::/system.slice/docker-abc.scope\n");
         assert_eq!(second, [Path::new("/sys/fs/cgroup/system.slice/docker-abc.scope/cgroup.freeze")]);
         assert!(candidates("3:freezer:/\n0::/\n").is_empty());
+    }
+
+    #[test]
+    fn the_script_thaws_before_timeout_exits() {
+        let switch = tempfile::NamedTempFile::new().unwrap();
+        let slow = r#"file=$2; timeout() {
+            command timeout "$@"; for _ in $(seq 100); do grep -x 0 "$file" >&2 && return; sleep 0.1; done
+        }"#;
+        let script = format!("{slow}\n{}", include_str!("freeze.sh"));
+        let output = std::process::Command::new("sh")
+            .args(["-c", &script, "freeze", "60"])
+            .arg(switch.path())
+            .output();
+        assert_eq!(output.unwrap().stderr, b"0\n");
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub const PATH: &str = "/.muster/launcher";
 /// The launcher's file name on the host, and the name of its tmpfs below the rendered files if it needs one.
 pub const NAME: &str = "launcher";
 
-const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/launcher"));
+pub(super) const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/launcher"));
 const MODE: u32 = 0o555;
 
 /// Where the launcher is on the host: in the state directory, or on a tmpfs below `files` if that is mounted `noexec`.

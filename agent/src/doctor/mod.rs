@@ -9,6 +9,7 @@ mod firewall;
 mod flush_time;
 mod host;
 mod mesh;
+pub mod trial;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -19,6 +20,7 @@ use muster_model::spec::{DEFAULT_NETWORKS, MeshSpec};
 
 pub use self::finding::{Finding, Verdict};
 
+use crate::container::runtime::docker::DockerEngine;
 use crate::container::runtime::docker_facts;
 use crate::container::runtime::networks::EngineNetwork;
 use crate::network::command::run as run_program;
@@ -89,6 +91,9 @@ async fn findings(args: &DoctorArgs, state: &Path) -> Vec<Finding> {
     let facts = docker_facts::read(&args.docker).await;
     let networks: &[EngineNetwork] = facts.as_ref().map_or(&[], |facts| &facts.networks);
     let mut findings = engine::checks(&facts, &args.docker, &args.subnets());
+    if facts.is_ok() {
+        findings.extend(trial::checks(&DockerEngine::new(&args.docker)).await);
+    }
     findings.extend(mesh::checks(args.mesh_port, args.gotatun.clone()).await);
     findings.extend(host::programs().await);
     findings.extend(host::kernel().await);

@@ -24,8 +24,14 @@ const LOOK: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// It does not run, or cannot be frozen; then it is not.
-pub async fn freeze(shared: &Shared, member: MemberId, lasts: Millis) -> Result<String, NotDone> {
+pub async fn freeze(
+    shared: &Shared,
+    task: TaskId,
+    member: MemberId,
+    lasts: Millis,
+) -> Result<String, NotDone> {
     let switch = freezer::switch(first_process(shared, member).await?).map_err(NotDone::Failed)?;
+    units::thaw_after(&switch, task, lasts.min(LASTS_MAX)).await?;
     begin(shared, lasts, FaultKind::Frozen { switch }).await
 }
 

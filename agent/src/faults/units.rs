@@ -8,6 +8,7 @@ use muster_model::ids::TaskId;
 use muster_model::plan::HOST_FAULT_DELAY;
 use muster_model::time::Millis;
 
+use crate::container::freezer;
 use crate::network::command::run;
 use crate::probes::action::NotDone;
 
@@ -90,12 +91,22 @@ pub async fn stall_disk(directory: &Path, task: TaskId, lasts: Millis) -> Result
 
 /// Safety: freezing a bind mount would freeze a file system that belongs to something else, such as a container's host.
 fn freezable(mounts: &str) -> Option<&str> {
-    let is_plain =
-        |path: &str| path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte));
     match mounts.lines().last()?.split(' ').collect::<Vec<_>>()[..] {
         ["/", "ext4" | "xfs", mount] if is_plain(mount) => Some(mount),
         _ => None,
     }
+}
+
+fn is_plain(path: &str) -> bool {
+    path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte))
+}
+
+/// Thaws a cgroup shortly after `lasts`, in case the agent cannot.
+pub async fn thaw_after(switch: &Path, task: TaskId, lasts: Millis) -> Result<(), NotDone> {
+    let path = switch.to_str().filter(|path| is_plain(path));
+    let path =
+        path.ok_or_else(|| NotDone::Refused(format!("unsupported cgroup path {}", switch.display())))?;
+    start(&unit(task, lasts, "true", &format!("sh -c 'echo {} >{path}'", freezer::thawed(switch)))).await
 }
 
 async fn start(arguments: &[String]) -> Result<(), NotDone> {

@@ -23,7 +23,7 @@ use crate::container::runtime::docker::DockerEngine;
 use crate::control::{renew, session};
 use crate::faults::injector;
 use crate::images::{self, ImageManager};
-use crate::network::{Network, balancer, dns, floating, leases, links, reset};
+use crate::network::{Network, balancer, dns, floating, ipv6, leases, links, reset};
 use crate::probes::{disk, prober, watchdog};
 use crate::reconcile::upkeep::{keep_disk, keep_network};
 use crate::reconcile::worker;
@@ -64,6 +64,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     let record = dir.record()?;
     let link = Arc::new(dir.link(Arc::clone(&clock))?);
     let docker = DockerEngine::new(&settings.docker);
+    docker.journal_images_in(state);
     let files = Files::open(&settings.files).context("cannot prepare the directory for rendered files")?;
     let ours = Ours {
         host: record.host.clone(),
@@ -83,7 +84,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
         state: state.to_owned(),
         grace: settings.image_grace,
     };
-    let network = Network::new(docker, shared.acting_platform(), mesh_key_path(state));
+    let network = Network::new(Arc::clone(&docker), shared.acting_platform(), mesh_key_path(state));
     let group = TaskGroup::new();
     let same = || Arc::clone(&shared);
     // The worker first: it needs no coordinator.
@@ -99,9 +100,11 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("balancer", OnError::Shutdown, balancer::run(same(), group.clone()));
     group.spawn("leases", OnError::Shutdown, leases::run(same(), group.clone()));
     group.spawn("floating", OnError::Shutdown, floating::run(same(), group.clone()));
+    group.spawn("ipv6", OnError::Shutdown, ipv6::run(same(), group.clone()));
     group.spawn("published", OnError::Shutdown, crate::network::published::run(same(), group.clone()));
     group.spawn("copies", OnError::Shutdown, crate::copies::run(same(), group.clone()));
     group.spawn("session", OnError::Shutdown, session::run(same(), Arc::clone(&link), group.clone()));
+    group.spawn("trial", OnError::Log, crate::doctor::trial::repeat(same(), docker, group.clone()));
     group.spawn("links", OnError::Log, links::run(same(), group.clone()));
     group.spawn("dns", OnError::Log, dns::run(same(), record.platform_name.clone(), group.clone()));
     group.spawn("images", OnError::Log, images::run(images, group.clone()));
@@ -137,6 +140,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
         memory_bytes: info.totalram * u64::from(info.mem_unit),
         mesh_key: mesh_key(state)?,
         encryption: Disk::new(state).encryption(),
+        ipv6: ipv6::addresses::public(),
         architecture: native_architecture().to_owned(),
         features: vec![
             PINS_FEATURE.to_owned(),
@@ -148,6 +152,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
             muster_model::plan::PATCHES_FEATURE.to_owned(),
             muster_model::plan::COMMANDS_FEATURE.to_owned(),
             muster_model::plan::ENTRY_FEATURE.to_owned(),
+            muster_model::plan::IPV6_FEATURE.to_owned(),
             muster_model::plan::SETUP_FEATURE.to_owned(),
             muster_model::plan::LEDGER_FEATURE.to_owned(),
             muster_model::plan::PROBE_HEADERS_FEATURE.to_owned(),

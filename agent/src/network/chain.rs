@@ -39,6 +39,7 @@ pub async fn uses_nftables() -> bool {
 /// The first command that failed.
 pub async fn forget() -> Result<(), CommandError> {
     super::published::forget().await;
+    super::ipv6::forget().await;
     repair(&[], &[]).await
 }
 

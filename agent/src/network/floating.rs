@@ -17,6 +17,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::command::{CommandError, run as command};
+use super::watch::Watch;
 use crate::shared::Shared;
 
 /// Marks an address as Muster's.
@@ -55,7 +56,10 @@ async fn keep(shared: &Shared) {
     // The first pass can take seconds, and the addresses of an earlier agent still serve.
     let kept = held().await.unwrap_or_default();
     shared.state().facts.floating = kept;
+    let mut addresses = Watch::default();
     loop {
+        addresses.reset_addresses();
+        let earliest = Instant::now() + UNSETTLED;
         let plan = plans.borrow_and_update().clone();
         let wanted = plan.as_ref().map(|plan| plan.floating.clone()).unwrap_or_default();
         let new = wanted.iter().filter(|it| {
@@ -81,7 +85,11 @@ async fn keep(shared: &Shared) {
         } else {
             AT_REST
         };
-        drop(tokio::time::timeout(period, changed).await);
+        tokio::select! {
+            _ = tokio::time::timeout(period, async { drop(changed.await) }) => {}
+            // When systemd-networkd restarts, it removes the addresses that it has not configured.
+            _ = futures::future::join(addresses.changed(), tokio::time::sleep_until(earliest)), if !is_idle => {}
+        }
         before = Some(wanted);
     }
 }

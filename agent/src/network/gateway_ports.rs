@@ -9,7 +9,7 @@ use muster_model::plan::GatewayPort;
 /// Docker would hand a connection from the gateway's own bridge to its userland proxy, which a host firewall blocks.
 pub fn chains(ports: &[GatewayPort]) -> String {
     let (mut destination, mut forward, mut source) = (Vec::new(), Vec::new(), Vec::new());
-    for GatewayPort { port, local, callers, public } in ports {
+    for GatewayPort { port, local, callers, public, .. } in ports {
         if let Some((own, target)) = local {
             destination
                 .extend(["@own".to_owned(), own.to_string()].map(|to| {

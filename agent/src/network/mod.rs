@@ -6,7 +6,7 @@
 //! | who may reach which port | `filter.rs` and `allow_lists.rs` (text), `filter_load.rs` |
 //! | virtual addresses of services | `balancer/` |
 //! | the agent's servers inside containers | `inside/`, `dns/` |
-//! | the entry point | `floating.rs`, `gateway_ports.rs` |
+//! | the entry point | `floating.rs`, `gateway_ports.rs`, `ipv6/` |
 //! | published ports while Docker's rules are missing | `published.rs` |
 //! | fencing of apps with a standby | `leases.rs` |
 //! | Docker networks | `engine.rs`, `bridges.rs` |
@@ -32,6 +32,7 @@ pub mod floating;
 mod gateway_ports;
 pub mod gone;
 pub(crate) mod inside;
+pub mod ipv6;
 pub(crate) mod key;
 pub mod leases;
 pub mod links;

@@ -38,7 +38,7 @@ pub async fn bridged_packets_are_filtered() -> bool {
 }
 
 /// In place: the kernel answers at once, and a thread for it would live until the next pass.
-fn set(key: &str, value: &str) -> std::io::Result<()> {
+pub(super) fn set(key: &str, value: &str) -> std::io::Result<()> {
     let path: PathBuf = Path::new("/proc/sys").join(key);
     if std::fs::read_to_string(&path)?.trim() == value {
         return Ok(());

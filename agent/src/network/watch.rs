@@ -9,7 +9,8 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
 /// `RTMGRP_LINK`, `RTMGRP_IPV4_IFADDR` and `RTMGRP_IPV4_ROUTE` of linux/rtnetlink.h.
-const ROUTING_GROUPS: u32 = 0x01 | 0x10 | 0x40;
+const ROUTING_GROUPS: u32 = 0x01 | ADDRESS_GROUP | 0x40;
+const ADDRESS_GROUP: u32 = 0x10;
 /// The bit of `NFNLGRP_NFTABLES` of linux/netfilter/nfnetlink.h.
 const NFTABLES_GROUP: u32 = 1 << 6;
 /// Notifications discarded in one call, so that a flood cannot block the thread.
@@ -23,6 +24,11 @@ impl Watch {
     /// Starts a new period for links, IPv4 addresses and IPv4 routes. Call it before reading them.
     pub fn reset_routing(&mut self) {
         self.reset(None, ROUTING_GROUPS);
+    }
+
+    /// The same for IPv4 addresses alone.
+    pub fn reset_addresses(&mut self) {
+        self.reset(None, ADDRESS_GROUP);
     }
 
     /// Starts a new period for nftables, which includes the rules of iptables-nft. Call it before reading them.

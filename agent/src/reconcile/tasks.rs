@@ -180,7 +180,7 @@ async fn attempt(shared: &Shared, task: &Task) -> Result<String, NotDone> {
             Ok(fill.free.to_string())
         }
         TaskKind::EtcdRelease(release) => request::etcd_release::release(release, limit).await,
-        TaskKind::Freeze { for_ms } => injector::freeze(shared, task.member, Millis(*for_ms)).await,
+        TaskKind::Freeze { for_ms } => injector::freeze(shared, task.id, task.member, Millis(*for_ms)).await,
         TaskKind::KillHost { for_ms } => injector::darken(shared, Millis(*for_ms)).await,
         TaskKind::HostFault { fault, for_ms } => {
             injector::host_fault(shared, (task.id, &member), fault, Millis(*for_ms)).await

@@ -9,7 +9,7 @@ pub use failure::*;
 pub use impairment::Impairment;
 
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,8 @@ pub const FOUND_MEMBERS: &str = "found-members";
 pub const DISK_NEARLY_FULL: &str = "disk-nearly-full";
 /// See [`DISK_NEARLY_FULL`].
 pub const DISK_FULL: &str = "disk-full";
+/// The code of the host condition that a trial container has failed.
+pub const TRIAL_FAILED: &str = "container-trial";
 
 /// What an agent says of its host: complete each time, sent on change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -91,6 +93,9 @@ pub struct HostFacts {
     /// The floating addresses that it has.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub floating: Vec<Ipv4Addr>,
+    /// Its public IPv6 addresses, the lowest first. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ipv6: Vec<Ipv6Addr>,
     /// CPU architecture in Docker's spelling, such as `amd64`; empty for agents before 0.2.0.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub architecture: String,

@@ -1,13 +1,18 @@
 //! The one seam for sockets: nothing else listens or connects, so that a simulated network can take its place.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::either::Either;
 
 use crate::simulated::{self, Accept, Socket};
+
+/// The value that RFC 8305 recommends.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// A TCP connection, of this machine or of a simulated one.
 pub type Stream = Either<TcpStream, Box<dyn Socket>>;
@@ -60,7 +65,7 @@ impl Listener {
     }
 }
 
-/// Connects to `host:port`; every address the name resolves to is tried, each at most `deadline`.
+/// Connects to `host:port`, at whichever of its addresses responds first.
 ///
 /// # Errors
 /// The last address' error, or `TimedOut`.
@@ -72,18 +77,34 @@ pub async fn connect(address: &str, deadline: Duration) -> io::Result<Stream> {
     }
     let resolved =
         tokio::time::timeout(deadline, tokio::net::lookup_host(address)).await.map_err(timed_out)??;
+    let stream = tokio::time::timeout(deadline, first_to_connect(resolved)).await.map_err(timed_out)??;
+    hurry(&stream)?;
+    Ok(Either::Left(stream))
+}
+
+/// Starts the next attempt when one fails, or after [`ATTEMPT_DELAY`], and keeps the earlier ones running.
+async fn first_to_connect(mut addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
-    for candidate in resolved {
-        match tokio::time::timeout(deadline, TcpStream::connect(candidate)).await {
-            Ok(Ok(stream)) => {
-                hurry(&stream)?;
-                return Ok(Either::Left(stream));
-            }
-            Ok(Err(error)) => last = error,
-            Err(elapsed) => last = timed_out(elapsed),
+    let mut attempts = FuturesUnordered::new();
+    loop {
+        attempts.extend(addresses.next().map(TcpStream::connect));
+        match tokio::time::timeout(ATTEMPT_DELAY, attempts.next()).await {
+            Ok(Some(Ok(stream))) => return Ok(stream),
+            Ok(Some(Err(error))) => last = error,
+            Ok(None) => return Err(last),
+            Err(_) => {}
         }
     }
-    Err(last)
+}
+
+/// The name servers of this host. For the stub of systemd-resolved, which also answers from `/etc/hosts` and for the host's own
+/// name, these are the servers behind it, if it has any. `read` returns a file's text.
+pub fn name_servers(read: impl Fn(&str) -> String) -> Vec<IpAddr> {
+    let server = |line: &str| line.trim().strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
+    let listed = |path| read(path).lines().filter_map(server).collect::<Vec<IpAddr>>();
+    let own = listed("/etc/resolv.conf");
+    let behind = (own == [IpAddr::from([127, 0, 0, 53])]).then(|| listed("/run/systemd/resolve/resolv.conf"));
+    behind.filter(|servers| !servers.is_empty()).unwrap_or(own)
 }
 
 /// Beats are small. None waits for the next one, nor twice as long after each loss: in a network that loses packets the sixth
@@ -102,6 +123,20 @@ fn timed_out(_: tokio::time::error::Elapsed) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_silent_address_does_not_block_the_next() {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let (silent, open) = (socket.listen(0).unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let addresses = [silent.local_addr().unwrap(), open.local_addr().unwrap()];
+        // With a full queue, the kernel drops further attempts.
+        let _queued = TcpStream::connect(addresses[0]).await.unwrap();
+        let stream =
+            tokio::time::timeout(Duration::from_secs(30), first_to_connect(addresses.into_iter())).await;
+        assert_eq!(stream.unwrap().unwrap().peer_addr().unwrap(), addresses[1]);
+    }
 
     #[tokio::test]
     async fn connects_to_a_listener_and_not_to_nobody() {

@@ -30,6 +30,18 @@ pub struct Refused {
     pub code: Option<String>,
 }
 
+impl Refused {
+    /// Whether the request was at fault, so that another one may succeed.
+    pub fn is_of_request(&self) -> bool {
+        !self.status.is_server_error()
+    }
+}
+
+/// The token is invalid, or lacks a permission.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} rejected the token{1}; store a valid one that may write with `muster secret set`")]
+pub struct TokenRejected(String, String);
+
 pub struct Session<'a> {
     client: Client,
     url: &'a str,
@@ -52,9 +64,13 @@ impl<'a> Session<'a> {
 
     /// A POST request if there is a body, and otherwise a GET request. Returns the JSON of a 2xx response, or null.
     pub async fn call(&self, path: &str, body: Option<&Value>) -> Result<Value> {
+        self.request(if body.is_some() { Method::POST } else { Method::GET }, path, body).await
+    }
+
+    pub async fn request(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
         let base = if path.is_empty() { self.url } else { self.url.trim_end_matches('/') };
         let request = Request::builder()
-            .method(if body.is_some() { Method::POST } else { Method::GET })
+            .method(method)
             .uri(format!("{base}{path}"))
             .header(AUTHORIZATION, format!("Bearer {}", self.token))
             .header(CONTENT_TYPE, "application/json")
@@ -74,7 +90,7 @@ impl<'a> Session<'a> {
                 retry_after(&response).map(|it| Duration::from_secs(it.min(RETRY_AFTER_MAX_S)))
             )),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                bail!("{server} rejected the token{detail}; store a valid one with `muster secret set`")
+                bail!(TokenRejected(server, detail))
             }
             status => bail!(Refused {
                 server,

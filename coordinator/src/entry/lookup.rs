@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use futures::future::join_all;
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
-use muster_core::state::DnsChallenge;
 use muster_runtime::net;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UdpSocket;
@@ -36,7 +36,7 @@ pub(super) async fn over_tcp(server: &str, message: &[u8]) -> Result<Vec<u8>> {
         .with_context(|| format!("request to {server}"))
 }
 
-async fn query(server: &str, name: &str, kind: RecordType) -> Result<Vec<RData>> {
+async fn exchange(server: &str, name: &str, kind: RecordType) -> Result<Message> {
     let mut request = Message::query();
     request.metadata.recursion_desired = true;
     let bytes = request.add_query(Query::query(absolute(name)?, kind)).to_vec()?;
@@ -57,7 +57,12 @@ async fn query(server: &str, name: &str, kind: RecordType) -> Result<Vec<RData>>
             && matches!(code, ResponseCode::NoError | ResponseCode::NXDomain),
         "{code}"
     );
-    Ok(reply
+    Ok(reply)
+}
+
+async fn query(server: &str, name: &str, kind: RecordType) -> Result<Vec<RData>> {
+    Ok(exchange(server, name, kind)
+        .await?
         .answers
         .into_iter()
         .filter(|record| record.record_type() == kind)
@@ -70,14 +75,13 @@ pub struct Resolver(Vec<String>);
 
 impl Resolver {
     /// This server, or else those of the host.
-    pub async fn new(server: Option<&str>) -> Self {
+    #[must_use]
+    pub fn new(server: Option<&str>) -> Self {
         if let Some(server) = server {
             return Self(vec![server.to_owned()]);
         }
-        let text = tokio::fs::read_to_string("/etc/resolv.conf").await.unwrap_or_default();
-        let addresses = text
-            .lines()
-            .filter_map(|line| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok());
+        let addresses =
+            net::name_servers(|path| std::fs::read_to_string(path).unwrap_or_default()).into_iter();
         Self(addresses.map(|address| SocketAddr::new(address, PORT).to_string()).collect())
     }
 
@@ -117,33 +121,84 @@ impl Resolver {
         Ok(name)
     }
 
-    /// Checks that every authoritative server of the zone that responds has a challenge.
-    ///
-    /// # Errors
-    /// One lacks it, or none responds and the resolver lacks it.
-    pub async fn check_served(&self, zone: &str, challenge: &DnsChallenge) -> Result<()> {
-        let is_value = |data: &RData| matches!(data, RData::TXT(text) if text.txt_data.concat() == challenge.value.as_bytes());
-        let mut is_confirmed = false;
-        for server in self.lookup(zone, RecordType::NS).await? {
-            for address in self.lookup(&server.to_string(), RecordType::A).await? {
-                let Ok(found) = query(&format!("{address}:{PORT}"), &challenge.name, RecordType::TXT).await
-                else {
-                    continue;
-                };
-
-                ensure!(
-                    found.iter().any(is_value),
-                    "{server} does not have the TXT record {}",
-                    challenge.name
-                );
-                is_confirmed = true;
+    /// The servers of a zone that respond. A firewall may admit queries only to the resolver, which then counts if it has the zone.
+    pub async fn authorities(&self, zone: &str) -> Authorities {
+        let mut listed = Vec::new();
+        for server in self.lookup(zone, RecordType::NS).await.unwrap_or_default() {
+            let addresses = self.lookup(&server.to_string(), RecordType::A).await.unwrap_or_default();
+            listed.extend(addresses.iter().map(|address| format!("{address}:{PORT}")));
+        }
+        for mut servers in [listed, self.0.clone()] {
+            let mut replies = join_all(servers.iter().map(|server| exchange(server, zone, RecordType::SOA)))
+                .await
+                .into_iter();
+            servers.retain(|_| {
+                replies.next().and_then(Result::ok).is_some_and(|reply| reply.metadata.authoritative)
+            });
+            if !servers.is_empty() {
+                return Authorities(servers);
             }
         }
-        // A firewall may admit queries only to the resolver.
-        ensure!(
-            is_confirmed || self.lookup(&challenge.name, RecordType::TXT).await?.iter().any(is_value),
-            "no name server of {zone} responds, and the resolver lacks the TXT record"
-        );
+        Authorities(Vec::new())
+    }
+}
+
+/// Authoritative name servers. Unlike a resolver, they do not cache the absence of a record that is about to arrive.
+pub struct Authorities(Vec<String>);
+
+impl Authorities {
+    /// Whether none responds, so that [`Self::check`] proves nothing.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Checks that each server has this TXT value, or without one, an A record.
+    ///
+    /// # Errors
+    /// One responds without it.
+    pub async fn check(&self, name: &str, text: Option<&str>) -> Result<()> {
+        let kind = if text.is_some() { RecordType::TXT } else { RecordType::A };
+        let is_it = |data: &RData| {
+            text.is_none_or(|text| matches!(data, RData::TXT(it) if it.txt_data.concat() == text.as_bytes()))
+        };
+        for server in &self.0 {
+            let found = query(server, name, kind).await.ok();
+            ensure!(
+                found.is_none_or(|found| found.iter().any(is_it)),
+                "{server} does not have the {kind} record {name}"
+            );
+        }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hickory_proto::op::MessageType;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_an_authoritative_server_is_asked_for_a_new_record() {
+        for is_authoritative in [false, true] {
+            let (socket, mut asked) = (UdpSocket::bind("127.0.0.1:0").await.unwrap(), Vec::new());
+            let resolver = Resolver::new(Some(&socket.local_addr().unwrap().to_string()));
+            let serve_nothing = async {
+                let mut buffer = [0; 512];
+                while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
+                    let mut message = Message::from_vec(&buffer[..length]).unwrap();
+                    asked.push(message.queries[0].to_string());
+                    (message.metadata.message_type, message.metadata.authoritative) =
+                        (MessageType::Response, is_authoritative);
+                    socket.send_to(&message.to_vec().unwrap(), client).await.unwrap();
+                }
+            };
+            let result = tokio::select! {
+                result = async { resolver.authorities("example.test").await.check("new.example.test", None).await } => result,
+                () = serve_nothing => unreachable!(),
+            };
+            assert_eq!([result.is_err(), asked.concat().contains("new.")], [is_authoritative; 2]);
+        }
     }
 }

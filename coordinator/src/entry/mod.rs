@@ -13,11 +13,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use anyhow::Result;
+use hickory_proto::rr::RecordType;
 use muster_core::kinds::gateway::entry::{Dns, DnsProvider, FloatingProvider};
 use muster_core::state::DnsChallenge;
 use muster_model::ids::Name;
 
 pub use self::api::RateLimited;
+pub use self::hetzner::obstacles;
 
 const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -36,7 +38,7 @@ pub struct Assignment {
     pub host_address: IpAddr,
 }
 
-/// The A records of one gateway.
+/// The address records of one gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Records {
     /// The text of the TXT record that marks a name as this gateway's.
@@ -45,8 +47,27 @@ pub struct Records {
     pub names: BTreeSet<String>,
     /// Names whose records are deleted, if they are marked.
     pub obsolete: BTreeSet<String>,
-    /// The addresses of every name; never empty.
-    pub addresses: BTreeSet<Ipv4Addr>,
+    /// The addresses of every name, at least one of them IPv4.
+    pub addresses: BTreeSet<IpAddr>,
+    /// The AAAA records of the names are the gateway's too.
+    pub owns_ipv6: bool,
+}
+
+impl Records {
+    /// The record types that the gateway owns, each with its addresses.
+    fn sets(&self) -> impl Iterator<Item = (RecordType, Vec<IpAddr>)> {
+        let (four, six) = self.addresses.iter().partition(|address| address.is_ipv4());
+        [(RecordType::A, four)].into_iter().chain(self.owns_ipv6.then_some((RecordType::AAAA, six)))
+    }
+}
+
+/// A name that needs its owner's decision.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Conflict {
+    /// It has somebody else's records, and was left unchanged.
+    Foreign(String),
+    /// It passes Cloudflare's proxy, which the spec does not mention, and continues to.
+    Proxied(String),
 }
 
 /// The name of the TXT record that marks a name.
@@ -56,16 +77,16 @@ pub fn marker(name: &str) -> String {
         .map_or_else(|| format!("_muster.{name}"), |domain| format!("_muster-wildcard.{domain}"))
 }
 
-/// Brings a zone to these records. Returns the names that it left alone, because they have somebody else's.
+/// Brings a zone to these records. With `must_write`, a zone that has them is written to anyway, which tests the secret.
 ///
 /// # Errors
 /// The provider cannot be reached, or refuses.
-pub async fn publish(dns: &Dns, secret: &[u8], records: &Records) -> Result<Vec<String>> {
-    anyhow::ensure!(!records.addresses.is_empty(), "there is no address to publish");
+pub async fn publish(dns: &Dns, secret: &[u8], records: &Records, must_write: bool) -> Result<Vec<Conflict>> {
+    anyhow::ensure!(records.addresses.iter().any(IpAddr::is_ipv4), "there is no address to publish");
     match &dns.provider {
         DnsProvider::Rfc2136 { server } => rfc2136::Zone::new(dns, server, secret)?.publish(records).await,
         DnsProvider::Cloudflare { api, proxied } => {
-            cloudflare::Zone::find(dns, api, secret).await?.publish(records, *proxied).await
+            cloudflare::Zone::find(dns, api, secret).await?.publish(records, *proxied, must_write).await
         }
     }
 }
@@ -103,6 +124,12 @@ pub async fn assign(provider: &FloatingProvider, token: &[u8], wanted: &Assignme
             .await
             .map(drop),
     }
+}
+
+/// Whether the provider could accept another host after this error of [`assign`].
+#[must_use]
+pub fn may_concern_host(error: &anyhow::Error) -> bool {
+    !(error.is::<RateLimited>() || error.is::<api::TokenRejected>() || error.is::<std::io::Error>())
 }
 
 #[cfg(test)]

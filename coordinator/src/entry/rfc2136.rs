@@ -1,5 +1,6 @@
 //! Dynamic DNS updates, signed with TSIG. Each update is atomic, and has the name's ownership as its prerequisite.
 
+use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
@@ -13,7 +14,7 @@ use muster_core::kinds::gateway::entry::Dns;
 use muster_core::state::DnsChallenge;
 
 use super::lookup::{absolute, over_tcp};
-use super::{Records, marker};
+use super::{Conflict, Records, marker};
 
 /// The clock difference that a signature allows, in seconds.
 const FUDGE: u16 = 300;
@@ -26,7 +27,7 @@ pub struct Zone<'a> {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("{0} refused the update; its update policy must grant the key A and TXT records")]
+#[error("{0} refused the update; its update policy must grant the key A, AAAA and TXT records")]
 struct Refused(String);
 
 impl<'a> Zone<'a> {
@@ -36,11 +37,11 @@ impl<'a> Zone<'a> {
         Ok(Self { server, name: absolute(&dns.zone)?, ttl: u32::try_from(dns.ttl.0 / 1_000)?, signer })
     }
 
-    pub async fn publish(&self, wanted: &Records) -> Result<Vec<String>> {
+    pub async fn publish(&self, wanted: &Records) -> Result<Vec<Conflict>> {
         let (mut foreign, mut refusal) = (Vec::new(), None);
         for name in wanted.names.iter().chain(&wanted.obsolete) {
             match self.publish_name(name, wanted).await {
-                Ok(is_done) => foreign.extend((!is_done).then(|| name.clone())),
+                Ok(is_done) => foreign.extend((!is_done).then(|| Conflict::Foreign(name.clone()))),
                 // An update policy can refuse one name and allow the others.
                 Err(error) if error.is::<Refused>() => refusal = refusal.or(Some(error)),
                 Err(error) => return Err(error),
@@ -52,29 +53,58 @@ impl<'a> Zone<'a> {
     /// False if the name has another owner.
     async fn publish_name(&self, name: &str, wanted: &Records) -> Result<bool> {
         let (own, marker) = (absolute(name)?, self.text(&marker(name), &wanted.owner)?);
-        let (is_owned, delete) = (exists(&marker), whole_set(&own, RecordType::A, DNSClass::ANY));
         if !wanted.names.contains(name) {
-            self.update(
-                vec![is_owned],
-                vec![delete, whole_set(&marker.name, RecordType::TXT, DNSClass::ANY)],
-            )
-            .await?;
+            for (kind, _) in wanted.sets() {
+                self.replace(&marker, (&own, kind), &[]).await?;
+            }
+            self.update(vec![exists(&marker)], vec![whole_set(&marker.name, RecordType::TXT, DNSClass::ANY)])
+                .await?;
             return Ok(true);
         }
-        let records: Vec<Record> = wanted
-            .addresses
+        // Each type has its own update, because a policy may grant only A records.
+        for (kind, addresses) in wanted.sets() {
+            if !self.replace(&marker, (&own, kind), &addresses).await? {
+                let taken = wanted.sets().map(|(kind, _)| kind).chain([RecordType::CNAME]);
+                // Only the apex may have NS records without being delegated.
+                let taken = taken.chain((own != self.name).then_some(RecordType::NS));
+                let is_free = taken
+                    .map(|kind| absent(&own, kind))
+                    .chain([absent(&marker.name, RecordType::TXT)])
+                    .collect();
+                if !self
+                    .update(is_free, [vec![marker.clone()], self.addresses(&own, &addresses)].concat())
+                    .await?
+                {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    fn addresses(&self, name: &Name, addresses: &[IpAddr]) -> Vec<Record> {
+        addresses.iter().map(|it| Record::from_rdata(name.clone(), self.ttl, RData::from(*it))).collect()
+    }
+
+    /// Replaces one record set. False if the name lacks the marker.
+    async fn replace(
+        &self,
+        marker: &Record,
+        (name, kind): (&Name, RecordType),
+        addresses: &[IpAddr],
+    ) -> Result<bool> {
+        let records = self.addresses(name, addresses);
+        let is_right = records
             .iter()
-            .map(|it| Record::from_rdata(own.clone(), self.ttl, RData::A((*it).into())))
+            .chain([marker])
+            .map(exists)
+            .chain(records.is_empty().then(|| absent(name, kind)))
             .collect();
-        let absent = |name, kind| whole_set(name, kind, DNSClass::NONE);
-        let no_alias = absent(&own, RecordType::CNAME);
-        let is_right = records.iter().map(exists).chain([is_owned.clone()]).collect();
-        let is_free =
-            vec![no_alias.clone(), absent(&own, RecordType::A), absent(&marker.name, RecordType::TXT)];
+        let (is_owned, delete) =
+            (vec![exists(marker), absent(name, RecordType::CNAME)], whole_set(name, kind, DNSClass::ANY));
         // Adding records that exist changes at most their TTL, and otherwise leaves the zone's serial as it is.
         Ok(self.update(is_right, records.clone()).await?
-            || self.update(vec![is_owned, no_alias], [vec![delete], records.clone()].concat()).await?
-            || self.update(is_free, [vec![marker], records].concat()).await?)
+            || self.update(is_owned, [vec![delete], records].concat()).await?)
     }
 
     pub async fn set_challenge(&self, challenge: &DnsChallenge, is_wanted: bool) -> Result<()> {
@@ -125,6 +155,10 @@ impl<'a> Zone<'a> {
 /// The prerequisite that a record set consists of this record, and of the others that are listed.
 fn exists(record: &Record) -> Record {
     Record::from_rdata(record.name.clone(), 0, record.data.clone())
+}
+
+fn absent(name: &Name, kind: RecordType) -> Record {
+    whole_set(name, kind, DNSClass::NONE)
 }
 
 /// With class `ANY`, the deletion of a record set. With `NONE`, the prerequisite that there is none.

@@ -124,10 +124,26 @@ impl Leader {
                 let credentials = open(&needs::account(&job.gateway))?;
                 let pem = match server.uses_dns(host) {
                     true => {
-                        Box::pin(self.order_over_dns(&job.gateway, server, credentials.expose(), host))
-                            .await?
+                        let has_failed = self
+                            .parts
+                            .replica
+                            .state()
+                            .route_secrets
+                            .get(&job.secret)
+                            .is_some_and(|it| it.failure.is_some());
+                        Box::pin(self.order_over_dns(
+                            &job.gateway,
+                            server,
+                            credentials.expose(),
+                            host,
+                            has_failed,
+                        ))
+                        .await?
                     }
-                    false => acme::order(server, credentials.expose(), host, None).await?,
+                    false => {
+                        Box::pin(self.await_address(&job.gateway, host)).await;
+                        acme::order(server, credentials.expose(), host, None).await?
+                    }
                 };
                 let found = supplied::certificate(pem.expose().as_bytes(), host, authority.now())?;
                 let renew = renewal_time(found.starts, found.expires, authority.now());

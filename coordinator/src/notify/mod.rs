@@ -30,8 +30,10 @@ pub struct Failure {
     pub text: String,
     /// The wait that the receiver demanded.
     pub retry_after: Duration,
-    /// The receiver rejects this message, so repeating it would only block the later ones.
+    /// The message must not be repeated: it has arrived at another address, or would only block the later ones.
     pub is_final: bool,
+    /// The new ID of a Telegram group that has become a supergroup.
+    moved_to: Option<i64>,
 }
 
 impl Failure {
@@ -54,13 +56,27 @@ pub fn empty_message(state: &State, at: Timestamp, purpose: &str) -> Option<Noti
 
 /// Makes one attempt.
 pub async fn send(parts: &Parts, receiver: &ReceiverSpec, message: &Notification) -> Result<(), Failure> {
-    let unusable =
-        |why: &str| Failure::new(format!("its secret {why}; run `muster secret set {}`", receiver.secret));
     let secret = parts.authority.open(&parts.replica.state(), &declared_secret(&receiver.secret));
-    let secret = secret.map_err(|_| unusable("is not set"))?;
-    let request = request::build(receiver, secret.expose(), message).ok_or_else(|| match receiver.kind {
-        ReceiverKind::Telegram => unusable("is not a bot token"),
-        _ => unusable("is not an http or https URL"),
+    deliver(receiver, secret.map_err(|_| unusable(receiver, "is not set"))?.expose(), message).await
+}
+
+fn unusable(receiver: &ReceiverSpec, why: &str) -> Failure {
+    Failure::new(format!("its secret {why}; run `muster secret set {}`", receiver.secret))
+}
+
+/// Follows a group to its new ID. That counts as a failure until the spec has the ID.
+async fn deliver(receiver: &ReceiverSpec, secret: &[u8], message: &Notification) -> Result<(), Failure> {
+    let result = post(receiver, secret, message).await;
+    let Err(Failure { moved_to: Some(chat), .. }) = result else { return result };
+    post(&ReceiverSpec { chat: Some(chat.to_string()), ..receiver.clone() }, secret, message).await?;
+    let text = format!("its group has a new ID, at which the message was delivered; set `chat: \"{chat}\"`");
+    Err(Failure { is_final: true, ..Failure::new(text) })
+}
+
+async fn post(receiver: &ReceiverSpec, secret: &[u8], message: &Notification) -> Result<(), Failure> {
+    let request = request::build(receiver, secret, message).ok_or_else(|| match receiver.kind {
+        ReceiverKind::Telegram => unusable(receiver, "is not a bot token"),
+        _ => unusable(receiver, "is not an http or https URL"),
     })?;
     let ca = receiver.ca.clone();
     let client =
@@ -88,6 +104,10 @@ fn accepted(kind: ReceiverKind, response: &Response<Bytes>) -> Result<(), Failur
     Err(Failure {
         text: format!("it responded with {status}{hint}"),
         retry_after: Duration::from_secs_f64(wait.clamp(0.0, RETRY_AFTER_MAX_S)),
-        is_final: matches!(status.as_u16(), 400 | 413 | 422),
+        // Telegram gets plain text of a limited length, so its 400 concerns the chat.
+        is_final: matches!(status.as_u16(), 400 | 413 | 422) && kind != ReceiverKind::Telegram,
+        moved_to: json["parameters"]["migrate_to_chat_id"]
+            .as_i64()
+            .filter(|_| kind == ReceiverKind::Telegram),
     })
 }

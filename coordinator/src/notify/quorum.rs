@@ -94,10 +94,10 @@ async fn report(parts: Parts, receiver: ReceiverSpec, start: Notification) {
     }
 }
 
-/// Whether the message was delivered. After a failure, it returns when the next attempt is allowed.
+/// Whether the message needs no further attempt. After a failure, it returns when the next attempt is allowed.
 async fn attempt(parts: &Parts, receiver: &ReceiverSpec, message: &Notification) -> bool {
     let Err(failure) = send(parts, receiver, message).await else { return true };
     tracing::warn!(error = failure.text, kind = ?receiver.kind, "cannot send a notification about the quorum");
     sleep(RETRY.max(failure.retry_after)).await;
-    false
+    failure.is_final
 }

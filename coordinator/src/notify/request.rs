@@ -62,8 +62,14 @@ fn url(kind: ReceiverKind, secret: &str) -> Option<String> {
             format!("https://api.telegram.org/bot{}:{key}/sendMessage", bot.parse::<u64>().ok()?)
         }
         // Without `wait`, Discord does not report that it failed to store a message.
-        ReceiverKind::Discord if !secret.contains("wait=") => {
-            format!("{secret}{}wait=true", if secret.contains('?') { '&' } else { '?' })
+        ReceiverKind::Discord => {
+            // A URL without a version gets version 6, which stated waits in milliseconds.
+            let url = secret.replacen("/api/webhooks/", "/api/v10/webhooks/", 1);
+            if url.contains("wait=") {
+                url
+            } else {
+                format!("{url}{}wait=true", if url.contains('?') { '&' } else { '?' })
+            }
         }
         _ => secret.to_owned(),
     })

@@ -1,4 +1,4 @@
-//! Requests and responses against the documented limits of each service. Nothing is sent.
+//! Requests and responses against the documented limits of each service.
 
 use muster_model::view::{ProblemType, ProblemView};
 use serde_json::json;
@@ -53,8 +53,8 @@ fn secrets_are_read_as_people_store_them() {
     let uri = |kind, secret| request(kind, secret, 0, "").map(|it| it.uri().to_string());
     assert_eq!(uri("slack", "\u{feff}https://chat.test/hook\r\n").unwrap(), URL);
     assert_eq!(
-        uri("discord", "https://chat.test/a?thread_id=1").unwrap(),
-        "https://chat.test/a?thread_id=1&wait=true"
+        uri("discord", "https://chat.test/api/webhooks/1?thread_id=1").unwrap(),
+        "https://chat.test/api/v10/webhooks/1?thread_id=1&wait=true"
     );
     assert_eq!(uri("telegram", "12:a-b\n").unwrap(), "https://api.telegram.org/bot12:a-b/sendMessage");
     assert_eq!(
@@ -81,4 +81,45 @@ fn a_rate_limit_is_honoured_and_no_response_is_quoted() {
     }
     assert_eq!([400, 404, 429, 503].map(|status| failure(status, "").is_final), [true, false, false, false]);
     assert!(!failure(404, "Cannot POST /T0P").text.contains("T0P"));
+}
+
+#[tokio::test]
+async fn a_telegram_group_is_followed_to_its_new_id_and_an_unknown_one_keeps_its_messages() {
+    use http_body_util::{BodyExt as _, Full};
+
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/bot1:a", listener.local_addr().unwrap());
+    let telegram = hyper::service::service_fn(async |request: http::Request<hyper::body::Incoming>| {
+        let body: Value = serde_json::from_slice(&request.collect().await.unwrap().to_bytes()).unwrap();
+        let (status, reply) = match body["chat_id"].as_str().unwrap() {
+            "-1005" => (200, "{}"),
+            "-5" => (400, r#"{"parameters":{"migrate_to_chat_id":-1005}}"#),
+            _ => (400, "{}"),
+        };
+        Response::builder().status(status).body(Full::new(Bytes::from(reply)))
+    });
+    let serve = async {
+        for _ in 0..3 {
+            let stream = hyper_util::rt::TokioIo::new(listener.accept().await.unwrap().0);
+            hyper::server::conn::http1::Builder::new()
+                .keep_alive(false)
+                .serve_connection(stream, telegram)
+                .await
+                .unwrap();
+        }
+    };
+    let send = async |chat| {
+        let receiver =
+            serde_json::from_value(json!({ "kind": "telegram", "secret": "s", "chat": chat })).unwrap();
+        let message = json!({ "id": "1", "platform": "shop", "at": 1, "started": [], "resolved": [] });
+        Box::pin(deliver(&receiver, url.as_bytes(), &serde_json::from_value(message).unwrap()))
+            .await
+            .unwrap_err()
+    };
+    let check = async {
+        let moved = send("-5").await;
+        assert!(moved.is_final && moved.text.contains("-1005"), "{moved:?}");
+        assert!(!send("-6").await.is_final);
+    };
+    tokio::join!(serve, check);
 }

@@ -61,6 +61,11 @@ fn an_undone_takeover_waits_for_a_standby_whose_host_falls_silent() {
 }
 
 #[test]
+fn the_last_copy_is_not_replaced_while_the_loss_of_its_peers_is_undetected() {
+    assert_eq!([200, 584].map(|seed| run(seed, None).err().map(|failure| failure.what)), [None, None]);
+}
+
+#[test]
 fn a_needed_host_is_not_taken_out_of_service_repeatedly() {
     assert_eq!(run(340, None).err().map(|failure| failure.what), None);
 }

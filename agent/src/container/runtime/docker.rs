@@ -30,6 +30,7 @@ use tokio::sync::mpsc;
 
 use super::docker_archive::archive;
 use super::docker_errors::{refused, within};
+use super::docker_journal::Journal;
 use super::docker_logs::{self, LogEntry, LogRange};
 use super::docker_networks::DockerNetworks;
 use super::docker_program::{converse, kill};
@@ -79,11 +80,12 @@ const EVENTS: [&str; 13] = [
 
 /// A connection to the Docker Engine at one socket.
 pub struct DockerEngine {
-    socket: String,
+    pub(super) socket: String,
     // Made at the first call and kept: without the socket file there is no client to make.
     client: tokio::sync::OnceCell<Docker>,
     pub(super) image_list: Recent<Vec<EngineImage>>,
     pub(super) image_store: Recent<ImageStore>,
+    pub(super) journal: std::sync::OnceLock<Journal>,
 }
 
 impl DockerEngine {
@@ -96,6 +98,7 @@ impl DockerEngine {
             client: tokio::sync::OnceCell::new(),
             image_list: Recent::new(),
             image_store: Recent::new(),
+            journal: std::sync::OnceLock::new(),
         })
     }
 

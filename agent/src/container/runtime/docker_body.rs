@@ -17,6 +17,7 @@ use super::docker_resolvers::resolvers;
 use super::networks::engine_network;
 use super::{Bind, NewContainer};
 use crate::container::open_files;
+use crate::container::profile::LABEL_TASK;
 use crate::container::user::can_switch;
 
 /// The request that makes the container of `image`, as resolved by the engine's list.
@@ -83,15 +84,20 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
             name: Some(RestartPolicyNameEnum::NO),
             maximum_retry_count: None,
         }),
-        log_config: Some(HostConfigLogConfig {
-            typ: Some("json-file".to_owned()),
-            config: Some(HashMap::from([
-                ("max-size".to_owned(), "10m".to_owned()),
-                ("max-file".to_owned(), "3".to_owned()),
-            ])),
-        }),
+        log_config: Some(log_config(container)),
         ..HostConfig::default()
     }
+}
+
+/// While Docker's disk is stalled, a member loses the lines that exceed a buffer, instead of blocking. The output of a task is
+/// its result, and must be complete.
+fn log_config(container: &NewContainer) -> HostConfigLogConfig {
+    let mut options = vec![("max-size", "10m"), ("max-file", "3")];
+    if !container.labels.contains_key(LABEL_TASK) {
+        options.extend([("mode", "non-blocking"), ("max-buffer-size", "4m")]);
+    }
+    let options = options.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned()));
+    HostConfigLogConfig { typ: Some("json-file".to_owned()), config: Some(options.collect()) }
 }
 
 fn ulimits(container: &NewContainer) -> Vec<ResourcesUlimits> {

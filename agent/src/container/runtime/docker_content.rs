@@ -129,7 +129,9 @@ impl DockerEngine {
         login: Option<&RegistryLogin>,
         mut progress: impl FnMut(u64),
     ) -> Result<(), ImageProblem> {
-        let client = self.client().await.map_err(|error| unreachable(repository, &error.to_string()))?;
+        let failed = |error: EngineError| unreachable(repository, &error.to_string());
+        let (client, adding) =
+            (self.client().await.map_err(failed)?, self.begin_adding().await.map_err(failed)?);
         let _changing = self.image_list.changing();
         let options = CreateImageOptions {
             from_image: Some(repository.to_owned()),
@@ -143,7 +145,7 @@ impl DockerEngine {
             match tokio::time::timeout(STALLED, updates.next()).await {
                 Ok(Some(Ok(update))) => progress(layers.percent(update)),
                 Ok(Some(Err(error))) => return Err(classify(repository, &error)),
-                Ok(None) => return Ok(()),
+                Ok(None) => return adding.finish().await.map_err(failed),
                 Err(_) => return Err(unreachable(repository, "the pull stalled")),
             }
         }
@@ -184,7 +186,7 @@ impl DockerEngine {
             tokio::fs::File::open(context).await.map_err(|error| EngineError::Refused(error.to_string()))?;
         // The client's field has 32 bits, so no build gets more than 2 GiB.
         let memory = Some(i32::try_from(u64::from(order.memory_mib) << 20).unwrap_or(i32::MAX));
-        let _changing = self.image_list.changing();
+        let (adding, _changing) = (self.begin_adding().await?, self.image_list.changing());
         let options = BuildImageOptions {
             dockerfile: "Dockerfile".to_owned(),
             t: Some(order.tag.to_owned()),
@@ -208,7 +210,7 @@ impl DockerEngine {
         while let Some(update) = next(&mut updates, BUILD_STALLED).await? {
             update.stream.iter().flat_map(|text| text.lines()).for_each(&mut output);
         }
-        Ok(())
+        adding.finish().await
     }
 }
 

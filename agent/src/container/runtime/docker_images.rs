@@ -35,7 +35,27 @@ const SYSTEM_CONTAINERD: &str = "/run/containerd/containerd.sock";
 const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
 
 impl DockerEngine {
-    pub(super) async fn list_images(&self, patience: Duration) -> Result<Vec<EngineImage>, EngineError> {
+    async fn load_once(&self, archive: &Path) -> Result<(), EngineError> {
+        let _changing = self.image_list.changing();
+        let opened = tokio::fs::File::open(archive).await;
+        let file = opened.map_err(|error| EngineError::Refused(error.to_string()))?;
+        let body = bollard::body_try_stream(ReaderStream::with_capacity(file, BUFFER));
+        let options = ImportImageOptions { quiet: true, ..ImportImageOptions::default() };
+        let client = patient(self.client().await?);
+        let mut said = std::pin::pin!(client.import_image(options, body, None));
+        let to_its_end = async {
+            while let Some(word) = said.try_next().await.map_err(refused)? {
+                if let Some(error) = load_failure(word) {
+                    return Err(EngineError::Refused(error));
+                }
+            }
+            Ok(())
+        };
+        let late = |_| EngineError::Refused(format!("image load timed out after {LOAD:?}"));
+        tokio::time::timeout(LOAD, to_its_end).await.map_err(late)?
+    }
+
+    pub(super) async fn list_all_images(&self, patience: Duration) -> Result<Vec<EngineImage>, EngineError> {
         let client = self.client().await?;
         let list = async {
             Ok(client.list_images(None::<ListImagesOptions>).await?.into_iter().map(read).collect())
@@ -59,23 +79,14 @@ impl ImageEngine for DockerEngine {
 
     fn load<'a>(&'a self, archive: &'a Path) -> Call<'a, ()> {
         Box::pin(async move {
-            let _changing = self.image_list.changing();
-            let opened = tokio::fs::File::open(archive).await;
-            let file = opened.map_err(|error| EngineError::Refused(error.to_string()))?;
-            let body = bollard::body_try_stream(ReaderStream::with_capacity(file, BUFFER));
-            let options = ImportImageOptions { quiet: true, ..ImportImageOptions::default() };
-            let client = patient(self.client().await?);
-            let mut said = std::pin::pin!(client.import_image(options, body, None));
-            let to_its_end = async {
-                while let Some(word) = said.try_next().await.map_err(refused)? {
-                    if let Some(error) = load_failure(word) {
-                        return Err(EngineError::Refused(error));
-                    }
-                }
-                Ok(())
-            };
-            let late = |_| EngineError::Refused(format!("image load timed out after {LOAD:?}"));
-            tokio::time::timeout(LOAD, to_its_end).await.map_err(late)?
+            let adding = self.begin_adding().await?;
+            self.load_once(archive).await?;
+            if adding.commit().await? {
+                return Ok(());
+            }
+            let adding = self.begin_adding().await?;
+            self.load_once(archive).await?;
+            adding.finish().await
         })
     }
 

@@ -1,15 +1,10 @@
 //! The name servers of a container that has names: the agent, then those that Docker would have given it.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use crate::container::dns::ADDRESS;
 
 const SETTINGS: &str = "/etc/docker/daemon.json";
-const HOST: &str = "/etc/resolv.conf";
-/// Where systemd-resolved says whom it asks.
-const BEHIND_STUB: &str = "/run/systemd/resolve/resolv.conf";
-/// Where it listens.
-const STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
 
 /// As the host has them now. Absent = Docker is left to itself, and does not ask the agent.
 pub(super) fn resolvers() -> Option<Vec<String>> {
@@ -23,10 +18,7 @@ pub(super) fn resolvers() -> Option<Vec<String>> {
 fn chosen(read: impl Fn(&str) -> String) -> Option<Vec<String>> {
     let mut servers = in_settings(&read(SETTINGS));
     if servers.is_empty() {
-        servers = in_resolv_conf(&read(HOST));
-    }
-    if servers == [STUB] {
-        servers = in_resolv_conf(&read(BEHIND_STUB));
+        servers = muster_runtime::net::name_servers(read);
     }
     // Named by us, a loopback address is the container's own; only by itself does Docker ask the host's.
     let usable = servers.iter().any(IpAddr::is_ipv4) && !servers.iter().any(IpAddr::is_loopback);
@@ -40,11 +32,6 @@ fn in_settings(text: &str) -> Vec<IpAddr> {
     servers.filter_map(|server| server.as_str()?.parse().ok()).collect()
 }
 
-fn in_resolv_conf(text: &str) -> Vec<IpAddr> {
-    let server = |line: &str| line.trim().strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
-    text.lines().filter_map(server).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -52,7 +39,7 @@ mod tests {
     fn with(settings: &str, host: &str) -> Option<String> {
         let read = |path: &str| match path {
             SETTINGS => settings.to_owned(),
-            HOST => host.to_owned(),
+            "/etc/resolv.conf" => host.to_owned(),
             _ => "nameserver 192.0.2.9\n".to_owned(),
         };
         chosen(read).map(|servers| servers.join(" "))

@@ -7,12 +7,14 @@ pub mod docker_content;
 mod docker_errors;
 pub mod docker_facts;
 mod docker_images;
+mod docker_journal;
 mod docker_layers;
 pub mod docker_leftovers;
 mod docker_logs;
 pub mod docker_networks;
 mod docker_program;
 mod docker_resolvers;
+mod docker_trial;
 #[cfg(any(test, feature = "fake-engine"))]
 pub mod fake;
 pub mod images;

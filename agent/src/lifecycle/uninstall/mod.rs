@@ -20,7 +20,7 @@ use crate::network::names::DEVICE;
 use crate::network::{floating, forget_chain, forget_raw_chain, raw_chain_exists, routes};
 
 /// Tables of the packet filter that the agent may have made.
-const TABLES: [(&str, &str); 8] = [
+const TABLES: [(&str, &str); 9] = [
     ("inet", "muster"),
     ("bridge", "muster"),
     ("inet", "muster_gone"),
@@ -29,6 +29,7 @@ const TABLES: [(&str, &str); 8] = [
     ("inet", "muster_drill"),
     ("inet", "muster_links"),
     ("inet", "muster_leases"),
+    ("ip6", "muster_ipv6"),
 ];
 
 /// There on hosts that are coordinators, too.

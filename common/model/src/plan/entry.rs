@@ -4,8 +4,14 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use serde::{Deserialize, Serialize};
 
+use crate::ids::MemberId;
+
 /// The agent feature that applies the types of this module.
 pub const ENTRY_FEATURE: &str = "entry-points";
+/// The agent feature that applies [`GatewayPort::ipv6`].
+pub const IPV6_FEATURE: &str = "gateway-ipv6";
+/// The code of the host condition that its gateways cannot be served over IPv6.
+pub const IPV6_FAILED: &str = "gateway-ipv6";
 /// The code of the host condition that a floating address cannot be configured.
 pub const FLOATING_ADDRESS_FAILED: &str = "floating-address";
 /// The code of the host condition that no published port can be reached.
@@ -47,4 +53,7 @@ pub struct GatewayPort {
     pub callers: Vec<Ipv4Addr>,
     /// The public addresses of the gateway; empty if there are no callers.
     pub public: Vec<Ipv4Addr>,
+    /// The member, and its port, that get this port's connections over IPv6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<(MemberId, u16)>,
 }

@@ -77,6 +77,8 @@ pub enum ProblemType {
     RepairDeferred,
     /// A deployed or pushed image is on fewer than two hosts.
     ImageAtRisk,
+    /// A receiver of notifications does not accept them.
+    ReceiverFailing,
     /// A type that only a newer version knows.
     #[serde(other)]
     Other,

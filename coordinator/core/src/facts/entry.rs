@@ -1,13 +1,14 @@
 //! What a gateway's entry point should be, and whether it is (ADR 51).
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use muster_model::ids::{HostId, Name};
+use muster_model::plan::IPV6_FAILED;
 use muster_model::time::Millis;
 
-use crate::kinds::gateway::entry::{Dns, DnsProvider, EntrySettings, Floating, FloatingProvider};
+use crate::kinds::gateway::entry::{Dns, EntrySettings, Floating, FloatingProvider};
 use crate::kinds::gateway::{Settings, routes};
 use crate::state::command::{Act, Command, CommandKind};
 use crate::state::{Entry, Member, State};
@@ -98,6 +99,35 @@ impl<'a> EntryPoint<'a> {
             .collect()
     }
 
+    /// The IPv6 addresses at which a host serves the gateway. DNS gets the first.
+    #[must_use]
+    pub fn ipv6_of(&self, host: &HostId) -> &'a [Ipv6Addr] {
+        let host =
+            self.state.hosts.get(host).filter(|host| host.conditions.iter().all(|it| it.code != IPV6_FAILED));
+        host.filter(|_| self.settings.ipv6).map_or(&[], |host| &host.facts.ipv6)
+    }
+
+    /// The addresses that the AAAA records have while all members are healthy.
+    #[must_use]
+    pub fn all_ipv6(&self) -> BTreeSet<Ipv6Addr> {
+        self.members().filter_map(|row| self.ipv6_of(&row.host).first().copied()).collect()
+    }
+
+    /// Whether Muster maintains AAAA records. Cloudflare's proxy has its own.
+    #[must_use]
+    pub fn publishes_ipv6(&self) -> bool {
+        self.settings.ipv6 && self.dns().is_some_and(|dns| !dns.is_proxied())
+    }
+
+    /// The A and AAAA records that the managed names should have now.
+    #[must_use]
+    pub fn records(&self) -> BTreeSet<IpAddr> {
+        let ipv6 = self.entry.hosts.iter().filter_map(|host| self.ipv6_of(host).first().copied());
+        let reached =
+            ipv6.filter(|address| self.publishes_ipv6() && self.entry.reached.get(address) == Some(&true));
+        self.addresses().into_iter().map(IpAddr::V4).chain(reached.map(IpAddr::V6)).collect()
+    }
+
     /// The host names of the routes.
     #[must_use]
     pub fn route_names(&self) -> BTreeSet<&'a str> {
@@ -131,16 +161,13 @@ impl<'a> EntryPoint<'a> {
     /// Whether the names resolve to a load balancer or CDN.
     #[must_use]
     pub fn is_proxied(&self) -> bool {
-        !self.settings.trusted_proxies.is_empty()
-            || self
-                .dns()
-                .is_some_and(|dns| matches!(dns.provider, DnsProvider::Cloudflare { proxied: true, .. }))
+        !self.settings.trusted_proxies.is_empty() || self.dns().is_some_and(Dns::is_proxied)
     }
 
     /// Whether new clients are confirmed to be sent to [`Entry::hosts`].
     #[must_use]
     pub fn is_in_effect(&self) -> bool {
-        let Some(floating) = self.floating() else { return self.entry.published == self.addresses() };
+        let Some(floating) = self.floating() else { return self.entry.published == self.records() };
         self.entry.hosts.first().is_some_and(|holder| {
             let is_routed = matches!(floating.provider, FloatingProvider::Arp { .. })
                 || self.entry.assigned.as_ref() == Some(holder);
@@ -159,7 +186,7 @@ impl<'a> EntryPoint<'a> {
         let Entry { names, published, dns_problem, .. } = self.entry;
         self.dns().is_none()
             || dns_problem.is_some()
-            || !published.is_empty() && self.managed_names().is_subset(names)
+            || published.iter().any(IpAddr::is_ipv4) && self.managed_names().is_subset(names)
     }
 
     /// The error of the provider that decides which hosts get clients.
@@ -172,8 +199,9 @@ impl<'a> EntryPoint<'a> {
     /// How long clients keep using a host after it was withdrawn.
     #[must_use]
     pub fn cache_time(&self) -> Millis {
+        let lists_hosts = self.floating().is_none() || self.entry.published.iter().any(IpAddr::is_ipv6);
         self.dns()
-            .filter(|_| self.floating().is_none() && (self.problem().is_none() || self.is_in_effect()))
+            .filter(|_| lists_hosts && (self.problem().is_none() || self.is_in_effect()))
             .map_or(Millis(0), |dns| dns.ttl)
     }
 

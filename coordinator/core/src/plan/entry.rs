@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
 
 use muster_model::ids::{HostId, MemberId};
-use muster_model::plan::{ENTRY_FEATURE, FloatingAddress, FloatingRole, GatewayPort};
+use muster_model::plan::{ENTRY_FEATURE, FloatingAddress, FloatingRole, GatewayPort, IPV6_FEATURE};
 use muster_model::spec::Egress;
 
 use crate::facts::backends::may_receive;
@@ -91,17 +91,29 @@ impl<'a> Gateways<'a> {
             let callers: Vec<_> = callers.flat_map(|(_, row)| &row.addresses).map(|it| it.address).collect();
             let public = if callers.is_empty() { Vec::new() } else { Vec::from_iter(point.all_addresses()) };
             for port in [point.settings.http_port, point.settings.https_port] {
-                let target = point.members().filter(|row| row.host == *host).find_map(|row| {
-                    let mut own = row.rendering.as_ref()?.rendered.ports.iter();
-                    let inside =
-                        own.find(|it| it.publish.is_some_and(|published| published.port() == port))?;
-                    Some(SocketAddrV4::new(row.addresses.first()?.address, inside.port))
+                let own = members
+                    .iter()
+                    .filter(|(_, row)| row.is_of(point.name) && row.is_planned())
+                    .find_map(|(id, row)| {
+                        let mut own = row.rendering.as_ref()?.rendered.ports.iter();
+                        let inside =
+                            own.find(|it| it.publish.is_some_and(|published| published.port() == port))?;
+                        Some((*id, SocketAddrV4::new(row.addresses.first()?.address, inside.port)))
+                    });
+                let local = point.public_address(host).zip(own.map(|(_, target)| target));
+                let has_ipv6 = point.settings.ipv6
+                    && self.state.hosts.get(host).is_some_and(|it| it.facts.supports(IPV6_FEATURE));
+                let ipv6 = own.filter(|_| has_ipv6).map(|(member, target)| (member, target.port()));
+                ports.push(GatewayPort {
+                    port,
+                    local,
+                    callers: callers.clone(),
+                    public: public.clone(),
+                    ipv6,
                 });
-                let local = point.public_address(host).zip(target);
-                ports.push(GatewayPort { port, local, callers: callers.clone(), public: public.clone() });
             }
         }
-        ports.retain(|port| port.local.is_some() || !port.public.is_empty());
+        ports.retain(|port| port.local.is_some() || port.ipv6.is_some() || !port.public.is_empty());
         ports
     }
 }

@@ -46,6 +46,19 @@ pub(super) fn complete_standbys(spec: &mut PlatformSpec, present: Option<&Platfo
     }
 }
 
+fn lacks_ipv6(service: &ServiceSpec) -> bool {
+    kinds::gateway::routes::is_gateway(service) && !service.settings.contains_key("ipv6")
+}
+
+/// Enables IPv6 for each gateway that does not set it. One that was stored without the setting gets it only with `accept`.
+pub(super) fn complete_gateways(spec: &mut PlatformSpec, present: Option<&PlatformSpec>, accept: bool) {
+    for (name, service) in spec.services.iter_mut().filter(|(_, it)| lacks_ipv6(it)) {
+        if accept || !present.and_then(|present| present.services.get(name)).is_some_and(lacks_ipv6) {
+            service.settings.insert("ipv6".to_owned(), true.into());
+        }
+    }
+}
+
 /// Gives each service the corrections that it has accepted in `present`. With `accept`, adds those of its kind and its
 /// children's kinds.
 pub(super) fn complete(spec: &mut PlatformSpec, present: Option<&PlatformSpec>, accept: bool) {
@@ -71,6 +84,10 @@ pub(super) fn offer(
     for (name, _) in spec.services.iter().filter(|(_, it)| state.format >= FORMAT_5 && lacks_interval(it)) {
         let summary = "its standby is updated every second instead of every minute, without a restart";
         view.note(OFFER, format!("{name}: * {summary}; or write `standby.every: {AUTOMATIC_EVERY}`"));
+    }
+    for (name, _) in spec.services.iter().filter(|(_, it)| state.format >= FORMAT_5 && lacks_ipv6(it)) {
+        let summary = "its ports are opened on its hosts' IPv6 addresses, without a restart";
+        view.note(OFFER, format!("{name}: * {summary}; or write `ipv6: true` or `ipv6: false`"));
     }
     let mut lacking = Vec::new();
     for (name, service) in &after.services {

@@ -35,10 +35,20 @@ pub fn review(after: &State, places: &Places, view: &mut PlanView) {
             view.warnings
                 .push(format!("{name}: DNS gets private addresses; for public ones, set `entry.addresses`"));
         }
+        view.warnings.extend(uncovered_names(&point).map(|names| {
+            format!("{name}: Cloudflare's free certificate covers one level below the zone; order another there for {names}")
+        }));
         if let Some((message, help)) = floating_conflict(after, &point) {
             view.refusals.push(places.diagnostic(&format!("services.{name}.entry.floating"), message, help));
         }
     }
+}
+
+fn uncovered_names(point: &EntryPoint<'_>) -> Option<String> {
+    let dns = point.dns().filter(|dns| dns.is_proxied())?;
+    let is_deep =
+        |name: &&str| dns.contains(name) && name.matches('.').count() > dns.zone.matches('.').count() + 1;
+    Some(list(point.route_names().into_iter().filter(is_deep))).filter(|names| !names.is_empty())
 }
 
 fn floating_conflict(state: &State, point: &EntryPoint<'_>) -> Option<(String, &'static str)> {
@@ -69,13 +79,20 @@ fn records(point: &EntryPoint<'_>) -> Vec<String> {
     if addresses.is_empty() {
         return Vec::new();
     }
-    let mut lines = Vec::new();
+    let (mut lines, ipv6) = (Vec::new(), list(point.all_ipv6()));
+    let aaaa = (!ipv6.is_empty() && point.floating().is_none()).then(|| format!("AAAA {ipv6}"));
     if let Some(dns) = point.dns().filter(|_| !managed.is_empty()) {
-        lines.push(format!("Muster sets {}: A {addresses} (TTL {})", list(&managed), Span(dns.ttl)));
+        let more = match point.publishes_ipv6() && !ipv6.is_empty() {
+            true => format!(", and {}", aaaa.as_deref().unwrap_or("the AAAA record of its host")),
+            false => String::new(),
+        };
+        lines.push(format!("Muster sets {}: A {addresses}{more} (TTL {})", list(&managed), Span(dns.ttl)));
     }
     let alias = managed.iter().find(|name| !name.starts_with('*') && point.floating().is_none());
-    let record =
-        alias.map_or_else(|| format!("A {addresses}, and no AAAA record"), |name| format!("CNAME {name}"));
+    let record = alias.map_or_else(
+        || format!("A {addresses}, and {}", aaaa.as_deref().unwrap_or("no AAAA record")),
+        |name| format!("CNAME {name}"),
+    );
     if point.is_proxied() && point.dns().is_none() {
         lines.push(format!("point the load balancer to {addresses}"));
     } else {
@@ -87,8 +104,14 @@ fn records(point: &EntryPoint<'_>) -> Vec<String> {
 }
 
 fn on_loss(point: &EntryPoint<'_>) -> String {
+    let mut others = point.members().filter(|row| !point.entry.hosts.contains(&row.host)).peekable();
     match (point.floating(), point.dns(), point.problem()) {
         (_, _, Some(_)) => "its clients fail, because the entry point's provider is failing".to_owned(),
+        (Some(_), ..)
+            if others.peek().is_some() && others.all(|row| point.entry.unfit.contains_key(&row.host)) =>
+        {
+            "its clients fail, because no other host can take the address".to_owned()
+        }
         (Some(floating), ..) => format!("{} moves to another host", floating.address),
         (_, Some(dns), _) => format!("its address leaves DNS, and clients follow within {}", Span(dns.ttl)),
         _ if point.is_proxied() => "the load balancer must stop using it".to_owned(),
@@ -137,7 +160,7 @@ pub fn details(state: &State, name: &Name) -> Option<String> {
         }
         _ if hosts.is_empty() => return Some("entry point: waiting for a ready member".to_owned()),
         Some(floating) => format!("entry point: {} on {hosts}", floating.address),
-        None => format!("entry point: DNS lists {hosts} ({})", list(point.addresses())),
+        None => format!("entry point: DNS lists {hosts} ({})", list(point.records())),
     };
     if !point.is_in_effect() {
         line += "; not confirmed yet";
@@ -163,10 +186,19 @@ pub fn notices(state: &State) -> Vec<String> {
                 .iter()
                 .map(|error| format!("{gateway}: cannot assign the floating address: {error}")),
         );
+        notices.extend(entry.reached.iter().filter(|(_, is_reached)| !**is_reached).map(|(address, _)| {
+            let port = point.settings.https_port;
+            format!("{gateway}: [{address}]:{port} gets no AAAA record until another host reaches it; check the firewalls, and the leading coordinator's IPv6")
+        }));
         notices.extend(entry.wrong_records.iter().map(|(name, wrong)| match wrong.first() {
             None => format!("{name} has no A record; set it to {right}"),
             Some(first) if first.is_ipv6() => {
-                format!("{name} has the AAAA record {}, but {gateway} serves only IPv4; remove it", list(wrong))
+                let remedy = match list(point.all_ipv6()) {
+                    _ if !point.settings.ipv6 => "serves only IPv4; remove it, or set `ipv6: true`".to_owned(),
+                    own if own.is_empty() => "has no host with a public IPv6 address; remove it".to_owned(),
+                    own => format!("is at {own}; correct it"),
+                };
+                format!("{name} has the AAAA record {}, but {gateway} {remedy}", list(wrong))
             }
             Some(_) => format!(
                 "{name} resolves to {}, but {gateway} is at {right}; correct the records, or set `entry.addresses` (NAT) or \

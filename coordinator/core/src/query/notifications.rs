@@ -35,6 +35,18 @@ pub(super) fn notices(state: &State) -> impl Iterator<Item = String> {
     })
 }
 
+/// The failures as problems, so that the other receivers report them.
+pub(super) fn problems(state: &State) -> impl Iterator<Item = ProblemView> {
+    receivers(state).filter_map(|(name, _)| {
+        let (summary, command) =
+            (format!("receiver {name} is failing"), format!("muster notify test {name}"));
+        Some(ProblemView {
+            details: vec![state.notifications.errors.get(name)?.clone()],
+            ..ProblemView::new(ProblemType::ReceiverFailing, "receiver", name.as_str(), summary, command)
+        })
+    })
+}
+
 /// How long a problem must last before it is announced.
 const fn delay(code: ProblemType) -> Millis {
     Millis::seconds(match code {
@@ -46,6 +58,7 @@ const fn delay(code: ProblemType) -> Millis {
         ProblemType::ServiceDegraded
         | ProblemType::CoordinatorDown
         | ProblemType::EntryPoint
+        | ProblemType::ReceiverFailing
         | ProblemType::StandbyStale => 120,
         _ => 30,
     })

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use muster_model::ids::{Name, Slot};
-use muster_model::plan::{FLOATING_ADDRESS_FAILED, PORTS_UNREACHABLE};
+use muster_model::plan::{FLOATING_ADDRESS_FAILED, IPV6_FAILED, PORTS_UNREACHABLE};
 use muster_model::reason::Reason;
 use muster_model::view::{Health, HealthWord};
 
@@ -17,6 +17,7 @@ muster_model::reasons! {
     "entry-unusable" fn entry_unusable(address: Ipv4Addr, cause: &str) => "no host can take the floating address {address}: {cause}";
     "entry-unassigned" fn entry_unassigned(address: Ipv4Addr) => "the floating address {address} is not on a host with a ready member";
     "entry-host-unfit" fn entry_host_unfit(host: &str, cause: &str) => "{host} cannot take the floating address: {cause}";
+    "entry-ipv6-failed" fn ipv6_failed(host: &str, cause: &str) => "{host}: {cause}";
     "published-ports-unreachable" fn ports_unreachable(slot: &Slot, host: &str) =>
         "the published ports of {slot} are unreachable, because Docker's firewall rules on {host} are missing";
 }
@@ -32,6 +33,11 @@ pub fn add(state: &State, name: &Name, health: &mut Health) {
                 HealthWord::Degraded,
                 ports_unreachable(&member.slot, &state.host_name(&member.host)),
             ));
+        }
+        if let Some(cause) =
+            condition(state, member, IPV6_FAILED).filter(|_| EntryPoint::of(state, name).is_some())
+        {
+            faults.push((HealthWord::Degraded, ipv6_failed(&state.host_name(&member.host), cause)));
         }
     }
     for (word, reason) in faults {
@@ -50,7 +56,10 @@ fn condition<'a>(state: &'a State, member: &Member, code: &str) -> Option<&'a st
 fn floating(state: &State, point: &EntryPoint<'_>) -> Option<Vec<(HealthWord, Reason)>> {
     let floating = point.floating()?;
     let serving: Vec<&Member> = point.members().filter(|member| may_serve(state, member)).collect();
-    let failure = |member: &Member| condition(state, member, FLOATING_ADDRESS_FAILED);
+    let failure = |member: &Member| {
+        condition(state, member, FLOATING_ADDRESS_FAILED)
+            .or_else(|| point.entry.unfit.get(&member.host).map(String::as_str))
+    };
     let first = serving.first()?;
     if serving.iter().any(|member| receives(state, point, floating, member)) {
         let unfit =

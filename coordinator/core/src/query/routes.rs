@@ -35,8 +35,10 @@ fn exposure(platform: &PlatformSpec) -> Vec<String> {
     for (gateway, spec) in routes::gateways(platform) {
         let settings = Settings::of(spec);
         lines.push(format!(
-            "{gateway}: TCP ports {} and {} of its hosts",
-            settings.http_port, settings.https_port
+            "{gateway}: TCP ports {} and {} of its hosts{}",
+            settings.http_port,
+            settings.https_port,
+            if settings.ipv6 { ", over IPv4 and IPv6" } else { "" }
         ));
         let all: Vec<_> = routes::served_by(platform, gateway).collect();
         for (service, route) in &all {

@@ -121,6 +121,7 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
     }
     if !options.before_format_5 {
         corrections::complete_standbys(&mut expanded.spec, options.present, upgrade_members);
+        corrections::complete_gateways(&mut expanded.spec, options.present, upgrade_members);
     } else if let Some((name, (field, what))) =
         expanded.spec.services.iter().find_map(|(name, it)| Some((name, field_of_format_5(it)?)))
     {
@@ -137,7 +138,10 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
 /// A field that a coordinator of 0.3 would misread, and what is new about it.
 fn field_of_format_5(service: &ServiceSpec) -> Option<(&'static str, &'static str)> {
     let interval = has_short_interval(service).then_some(("standby.every", "less than 10s"));
-    interval.or_else(|| service.update.strategy.map(|_| ("update.strategy", "a strategy")))
+    let ipv6 = service.settings.contains_key("ipv6") && kinds::gateway::routes::is_gateway(service);
+    interval
+        .or_else(|| ipv6.then_some(("ipv6", "IPv6")))
+        .or_else(|| service.update.strategy.map(|_| ("update.strategy", "a strategy")))
 }
 
 fn has_short_interval(service: &ServiceSpec) -> bool {

@@ -11,7 +11,7 @@ use crate::facts::backends::serves;
 use crate::facts::entry::EntryPoint;
 use crate::kinds::gateway::UNPROBED;
 use crate::state::command::{Advance, Command};
-use crate::state::{Entry, Member, Outcome, Silence, State, Step};
+use crate::state::{Entry, Member, OperationKind, Outcome, Silence, State, Step};
 
 /// A host that failed gets clients again after it has been healthy for this long.
 const PROBATION: Millis = Millis::seconds(60);
@@ -93,8 +93,31 @@ fn decide(state: &State, point: &EntryPoint<'_>, entry: &mut Entry, now: Timesta
         // With no ready member at all, the present hosts stay: resolvers would cache an empty answer.
         hosts = if ready().next().is_some() { ready().collect() } else { entry.hosts.iter().collect() };
     }
+    // Only a preference: the check may be wrong, and a host that has the address keeps it.
+    hosts.sort_by_key(|host| !entry.hosts.contains(*host) && entry.unfit.contains_key(*host));
     let most = if point.floating().is_some() { 1 } else { usize::MAX };
     entry.hosts = hosts.into_iter().take(most).cloned().collect();
+}
+
+/// Chooses another holder after the provider has repeatedly refused `host`. That one is on probation, which limits the rate of
+/// attempts if the provider refuses all. An operator's choice stays until its operation has failed.
+pub fn pass_over(state: &State, gateway: &Name, host: &HostId) -> Option<Command> {
+    let point = EntryPoint::of(state, gateway)?;
+    let is_requested =
+        state.holder(gateway).is_some_and(|(_, it)| matches!(it.kind, OperationKind::Switchover { .. }));
+    let Entry { hosts, assigned, probation, unfit, .. } = point.entry;
+    (hosts.contains(host) && assigned.as_ref() != Some(host) && !is_requested).then_some(())?;
+    let ready =
+        point.members().filter(|row| condition(state, &point, row) == Condition::Ready).map(|row| &row.host);
+    let next = ready
+        .filter(|other| {
+            *other != host && (assigned.as_ref() == Some(other) || !probation.contains_key(*other))
+        })
+        .min_by_key(|other| (assigned.as_ref() != Some(other), unfit.contains_key(*other)))?;
+    point.command(|entry| {
+        entry.probation.insert(host.clone(), None);
+        entry.hosts = BTreeSet::from([next.clone()]);
+    })
 }
 
 /// The operation `switchover` of a gateway, which moves its floating address. `todo` holds the chosen member.

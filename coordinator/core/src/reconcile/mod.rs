@@ -16,6 +16,7 @@ mod reason;
 
 pub use backups::{backup_blocker, backup_retry, verification_blocker};
 pub use copies::target::target as copy_target;
+pub use entry::pass_over as pass_over_holder;
 pub use hosts::drain::stays;
 pub use hosts::maintenance::{refusal as maintenance_refusal, rests, waits as maintenance_waits};
 pub use hosts::publish::publish;

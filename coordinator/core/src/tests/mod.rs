@@ -28,6 +28,7 @@ mod emptied_hosts;
 mod encrypted_hosts;
 mod engine_versions;
 mod entries;
+mod entry_points;
 mod explaining;
 mod exporters;
 mod families;

@@ -208,3 +208,18 @@ fn stored_notifications_are_read() {
     assert!(encode_state(&state) == bytes && state.notifications.errors.len() == 1);
     assert_eq!(state.notifications.waiting(&name("team")).count(), 1);
 }
+
+#[test]
+fn a_failing_receiver_is_announced() {
+    let (mut world, ..) = watched();
+    for (error, message) in
+        [(Some("it responded with 400".to_owned()), "+ReceiverFailing"), (None, "-ReceiverFailing")]
+    {
+        world.must(CommandKind::Notify(Box::new(NotifyChange::Delivery {
+            receiver: name("team"),
+            done: None,
+            error,
+        })));
+        assert_eq!(messages(&mut world, 130), [message]);
+    }
+}

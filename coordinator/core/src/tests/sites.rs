@@ -20,7 +20,7 @@ use crate::state::command::Act;
 use crate::state::format::{STATE_FORMAT, decode_command, decode_state, encode_command, encode_state};
 use crate::state::{OperationKind, Silence, VolumeCopy};
 
-fn dns() -> Value {
+pub(super) fn dns() -> Value {
     json!({ "dns": { "provider": "rfc2136", "zone": "example.test", "server": "ns.example.test", "secret": "key" } })
 }
 
@@ -40,7 +40,7 @@ fn site_spec(entry: &Value) -> Arc<PlatformSpec> {
     Arc::new(serde_json::from_value(spec).unwrap())
 }
 
-fn empty() -> World {
+pub(super) fn empty() -> World {
     let mut world = World::new(3);
     world.must(CommandKind::RaiseFormat { to: STATE_FORMAT });
     for number in 1..=3 {
@@ -57,11 +57,11 @@ fn site(entry: &Value) -> World {
     world
 }
 
-fn point(world: &World) -> EntryPoint<'_> {
+pub(super) fn point(world: &World) -> EntryPoint<'_> {
     EntryPoint::of(&world.state, &name("edge")).unwrap()
 }
 
-fn lose(world: &mut World, host: &HostId) {
+pub(super) fn lose(world: &mut World, host: &HostId) {
     world.down((1..=3).find(|number| host_id(*number) == *host).unwrap());
     world.must(CommandKind::HostSilence {
         host: host.clone(),

@@ -57,6 +57,12 @@ pub struct Dns {
 }
 
 impl Dns {
+    /// Whether requests pass Cloudflare's proxy.
+    #[must_use]
+    pub const fn is_proxied(&self) -> bool {
+        matches!(self.provider, DnsProvider::Cloudflare { proxied: Some(true), .. })
+    }
+
     /// Whether a name is in the zone.
     #[must_use]
     pub fn contains(&self, name: &str) -> bool {
@@ -76,8 +82,8 @@ pub enum DnsProvider {
     Cloudflare {
         /// The API.
         api: Api,
-        /// Requests pass Cloudflare's proxy.
-        proxied: bool,
+        /// Requests pass Cloudflare's proxy; absent = no, but a record that has it keeps it.
+        proxied: Option<bool>,
     },
 }
 
@@ -153,7 +159,7 @@ fn read_dns(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Option<
     let ttl = fields.span("ttl", least_ttl, 3_600).unwrap_or_else(|| Millis::seconds(least_ttl.max(30)));
     let (secret, server) = (read_secret(fields, platform), read_server(fields, "server"));
     let api = read_api(fields, "https://api.cloudflare.com/client/v4");
-    let proxied = fields.get("proxied", "write true or false").unwrap_or(false);
+    let proxied = fields.get("proxied", "write true or false");
     let provider = match provider? {
         DnsName::Rfc2136 => {
             expect(fields, &["server", "secret"], &["url", "ca", "proxied"]);

@@ -42,7 +42,7 @@ pub fn respond(status: u16, body: &str) -> Value {
 
 /// The middleware that decides by the client's address. `proxies` are those that reported it in `X-Forwarded-For`;
 /// without any, it is the address of the connection.
-pub fn admission(route: &RouteSpec, proxies: &[AddressRange]) -> Chain {
+pub fn admission(route: &RouteSpec, proxies: &[AddressRange], ipv6: bool) -> Chain {
     let strategy = (!proxies.is_empty()).then(|| json!({ "excludedIPs": proxies }));
     let mut chain = Chain::new();
     if let Some(ranges) = &route.allow {
@@ -55,7 +55,8 @@ pub fn admission(route: &RouteSpec, proxies: &[AddressRange]) -> Chain {
     if let Some(limit) = &route.rate_limit {
         let period = duration(period_ms(limit));
         let mut limit = json!({ "average": limit.average, "burst": limit.burst.unwrap_or(limit.average), "period": period });
-        if let Some(strategy) = strategy {
+        // A client can choose any address of its /64.
+        if let Some(strategy) = strategy.or_else(|| ipv6.then(|| json!({ "ipv6Subnet": 64 }))) {
             limit["sourceCriterion"] = json!({ "ipStrategy": strategy });
         }
         chain.push(("limit".to_owned(), json!({ "rateLimit": limit })));

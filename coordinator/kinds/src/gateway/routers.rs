@@ -208,8 +208,10 @@ impl Builder<'_> {
         router: &Router<'_>,
         forwarding: impl Fn(bool) -> Chain,
     ) {
-        let chain =
-            |proxies: &[_]| [middleware::admission(spec, proxies), forwarding(!proxies.is_empty())].concat();
+        let ipv6 = self.settings.ipv6;
+        let chain = |proxies: &[_]| {
+            [middleware::admission(spec, proxies, ipv6), forwarding(!proxies.is_empty())].concat()
+        };
         let direct = [router.middlewares.to_vec(), self.chain(name, chain(&[]))].concat();
         self.public(name, spec, &Router { middlewares: &direct, ..*router });
 

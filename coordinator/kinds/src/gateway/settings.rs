@@ -7,7 +7,7 @@ use muster_model::spec::{AddressRange, PlatformSpec, ServiceSpec, Span};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::entry::{self, EntrySettings};
+use super::entry::{self, Dns, EntrySettings};
 use crate::kind::settings::Fields;
 use crate::kind::{Problem, parts};
 
@@ -33,6 +33,8 @@ pub struct Settings {
     pub http_port: u16,
     /// The host's port for HTTPS.
     pub https_port: u16,
+    /// Both ports are also open on the hosts' IPv6 addresses. A new gateway is stored with `true`.
+    pub ipv6: bool,
     /// Where certificates come from, unless a route says otherwise.
     pub acme: Option<Acme>,
     /// How clients find its hosts.
@@ -62,6 +64,8 @@ pub struct Acme {
     pub ca: Option<String>,
     /// All names are validated by DNS-01. Otherwise only wildcards are.
     pub over_dns: bool,
+    /// Its names are validated by DNS-01 too. The proxy can redirect HTTP-01 to HTTPS, and reject the first certificate.
+    proxied_zone: Option<Box<Dns>>,
 }
 
 #[derive(PartialEq, Eq, Deserialize, JsonSchema)]
@@ -108,8 +112,10 @@ impl Settings {
             Some((drain_span(drain, "delay"), drain_span(drain, "timeout")))
         });
         let (delay, timeout) = drain.unwrap_or_default();
-        let acme = fields.section("acme", "write {email}, and {directory, ca} for another server", read_acme);
         let entry = entry::read(fields, platform);
+        let acme = fields.section("acme", "write {email}, and {directory, ca} for another server", |it| {
+            read_acme(it, &entry)
+        });
         if acme.as_ref().is_some_and(|acme| acme.over_dns) && entry.dns.is_none() {
             fields.problem("acme.challenge", "DNS-01 needs a DNS provider", "add `entry.dns`");
         }
@@ -119,6 +125,7 @@ impl Settings {
             networks: read_networks(fields, platform),
             http_port,
             https_port,
+            ipv6: fields.get("ipv6", "write true or false").unwrap_or(false),
             acme,
             entry,
             trusted_proxies,
@@ -189,7 +196,7 @@ fn read_networks(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Ve
     networks
 }
 
-fn read_acme(fields: &mut Fields<'_>) -> Option<Acme> {
+fn read_acme(fields: &mut Fields<'_>, entry: &EntrySettings) -> Option<Acme> {
     let help = "write one address, for example ops@example.com";
     let email: Option<String> = fields.get("email", help);
     if email.as_deref().is_some_and(|email| !is_email(email)) {
@@ -200,9 +207,14 @@ fn read_acme(fields: &mut Fields<'_>) -> Option<Acme> {
     if directory.as_deref().is_some_and(|url| !is_https_url(url)) {
         fields.problem("directory", "invalid directory URL", help);
     }
-    let (ca, over_dns) =
-        (read_ca(fields), fields.get("challenge", "write http or dns") == Some(Challenge::Dns));
-    Some(Acme { email, directory: directory.unwrap_or_else(|| LETS_ENCRYPT.to_owned()), ca, over_dns })
+    let (ca, challenge) = (read_ca(fields), fields.get("challenge", "write http or dns"));
+    Some(Acme {
+        email,
+        directory: directory.unwrap_or_else(|| LETS_ENCRYPT.to_owned()),
+        ca,
+        over_dns: challenge == Some(Challenge::Dns),
+        proxied_zone: entry.dns.clone().filter(|dns| dns.is_proxied() && challenge.is_none()).map(Box::new),
+    })
 }
 
 pub(super) fn read_ca(fields: &mut Fields<'_>) -> Option<String> {
@@ -218,7 +230,9 @@ impl Acme {
     /// Whether a name is validated by DNS-01.
     #[must_use]
     pub fn uses_dns(&self, host: &str) -> bool {
-        self.over_dns || host.starts_with('*')
+        self.over_dns
+            || host.starts_with('*')
+            || self.proxied_zone.as_ref().is_some_and(|zone| zone.contains(host))
     }
 
     /// The contact to register with. Let's Encrypt refuses an account with an address in an example domain.

@@ -161,7 +161,7 @@ impl Kind for Mariadb {
         if Settings::of(spec).defaults == Defaults::V1 {
             &[render::DONOR]
         } else {
-            &[supervisor::PACKAGE, render::DONOR]
+            &[supervisor::PACKAGE, render::DONOR, supervisor::SYNCED_INSTALL]
         }
     }
 

@@ -55,6 +55,18 @@ pub const PACKAGE: Correction = Correction {
     parts: &[Part::Directory(DIRECTORY)],
 };
 
+const SERVER_SCRIPT: &str = "/muster/scripts/muster_mariadb/server.py";
+const SYNC_ALL: &str = r#"subprocess.run(["sync", "--file-system", staging], check=True)"#;
+
+pub const SYNCED_INSTALL: Correction = Correction {
+    code: "mariadb-synced-install",
+    summary: "a new data directory is synced before it is used, so a power cut cannot damage its system tables",
+    is_in: |rendered| {
+        rendered.files.iter().any(|file| file.path == SERVER_SCRIPT && file.content.contains(SYNC_ALL))
+    },
+    parts: &[Part::Text { path: SERVER_SCRIPT, old: "sync(staging)", new: SYNC_ALL }],
+};
+
 fn extends_image_script(rendered: &Rendered) -> bool {
     rendered.files.iter().any(|file| file.path.strip_prefix(DIRECTORY) == Some("/image.py"))
 }

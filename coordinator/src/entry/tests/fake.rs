@@ -42,6 +42,8 @@ pub enum Fault {
     Status(u16, Option<u64>),
     /// The write with this number takes effect, and its connection closes without a reply.
     LostReply(usize),
+    /// The token may only read.
+    ReadOnly,
 }
 
 pub struct Fake<P> {
@@ -142,6 +144,9 @@ impl<P: Provider> Fake<P> {
             }
             return Ok(refusal);
         }
+        if self.fault.get() == Fault::ReadOnly && request.method() != Method::GET {
+            return Ok(self.refusal(403));
+        }
         let result = self.state.borrow_mut().handle(&name, &input, &operation["replies"]);
         if request.method() == Method::POST {
             self.writes.set(self.writes.get() + 1);
@@ -174,7 +179,7 @@ fn response(status: u16, body: String) -> Response<Full<Bytes>> {
 }
 
 fn parameters(request: &Request<Bytes>) -> Value {
-    if request.method() == Method::POST {
+    if request.method() != Method::GET {
         assert_eq!(request.headers()["content-type"], "application/json");
         return serde_json::from_slice(request.body()).unwrap();
     }

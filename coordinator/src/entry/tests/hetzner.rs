@@ -29,20 +29,26 @@ struct Project {
     actions: Actions,
     /// An address must be unassigned first: the error `floating_ip_assigned`.
     refuses_reassignment: bool,
+    /// The network zone of the address, if it is not that of the servers.
+    zone: Option<&'static str>,
 }
 
 impl Provider for Project {
     const NAME: &'static str = "hetzner";
 
     fn handle(&mut self, operation: &str, request: &Value, examples: &Value) -> Result<Value, u16> {
-        let floating = json!({ "id": 7, "ip": "192.0.2.50", "server": self.holder });
+        let mut floating = json!({ "id": 7, "ip": "192.0.2.50", "server": self.holder });
         let list = |key: &str, items: &[Value]| {
             let pagination = json!({ "page": request["page"], "per_page": 1, "last_page": items.len() });
             json!({ key: page(items, 1, request), "meta": { "pagination": pagination } })
         };
         Ok(match operation {
             "GET /servers" => list("servers", examples[0]["servers"].as_array().unwrap()),
-            "GET /floating_ips" => list("floating_ips", &[examples[0]["floating_ips"][0].clone(), floating]),
+            "GET /floating_ips" => {
+                floating["home_location"] = json!({ "network_zone": self.zone.unwrap_or("eu-central") });
+                list("floating_ips", &[examples[0]["floating_ips"][0].clone(), floating])
+            }
+            "PUT /floating_ips/7" => examples[0].clone(),
             "GET /floating_ips/7" => json!({ "floating_ip": floating }),
             "GET /actions/13" => {
                 if self.actions == Actions::Slow {
@@ -91,7 +97,7 @@ async fn an_unknown_or_ambiguous_address_changes_nothing() {
 async fn an_action_without_effect_is_an_error() {
     for actions in [Actions::Failing, Actions::Ineffective] {
         let fake = Fake::start(Project { actions, ..Project::default() }).await;
-        assign(&fake, assignment("192.0.2.1")).await.unwrap_err();
+        assert!(entry::may_concern_host(&assign(&fake, assignment("192.0.2.1")).await.unwrap_err()));
         assert_eq!(fake.writes.get(), 1);
     }
 }
@@ -101,7 +107,7 @@ async fn a_retry_after_a_lost_reply_repeats_no_write() {
     let fake =
         Fake::start(Project { holder: Some(2), actions: Actions::Immediate, ..Project::default() }).await;
     fake.fault.set(Fault::LostReply(1));
-    assign(&fake, assignment("192.0.2.1")).await.unwrap_err();
+    assert!(!entry::may_concern_host(&assign(&fake, assignment("192.0.2.1")).await.unwrap_err()));
     assign(&fake, assignment("192.0.2.1")).await.unwrap();
     assert_eq!((fake.state.borrow().holder, fake.writes.get()), (Some(1), 1));
 }
@@ -118,4 +124,23 @@ async fn an_address_is_unassigned_first_if_the_provider_demands_it() {
         Fake::start(Project { holder: Some(2), refuses_reassignment: true, ..Project::default() }).await;
     assign(&fake, assignment("192.0.2.1")).await.unwrap();
     assert_eq!(fake.state.borrow().holder, Some(1));
+}
+
+#[tokio::test]
+async fn what_would_stop_a_failover_is_found_without_moving_the_address() {
+    let fake = Fake::start(Project { holder: Some(1), ..Project::default() }).await;
+    let candidates = ["192.0.2.1", "10.1.0.2", "192.0.2.3"].map(assignment);
+    let expect = async |words: [&str; 3]| {
+        let found = fake.during(entry::obstacles(&fake.api, TOKEN, &candidates, true)).await.unwrap();
+        assert!(
+            words.iter().zip(&found).all(|(word, why)| why.as_deref().unwrap_or("fit").contains(word)),
+            "{found:?}"
+        );
+    };
+    expect(["fit", "primary IPv4", "no single server"]).await;
+    fake.state.borrow_mut().zone = Some("us-east");
+    expect(["network zone", "primary IPv4", "no single server"]).await;
+    fake.fault.set(Fault::ReadOnly);
+    expect(["rejected the token"; 3]).await;
+    assert_eq!(fake.writes.get(), 0);
 }

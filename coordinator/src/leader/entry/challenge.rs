@@ -1,7 +1,6 @@
 //! Orders certificates with DNS-01 challenges. Their records are stored in Raft first, so that any leader can remove them.
 
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use muster_core::facts::entry::EntryPoint;
@@ -11,17 +10,14 @@ use muster_core::state::DnsChallenge;
 use muster_model::ids::Name;
 use muster_model::time::Millis;
 use muster_runtime::secret::Secret;
-use tokio::time::{Instant, sleep};
 
 use crate::entry::lookup::Resolver;
 use crate::entry::set_challenge;
 use crate::leader::Leader;
 use crate::pki::acme::{self, Failure};
 
-const PROPAGATION_MAX: Duration = Duration::from_secs(180);
-const POLL: Duration = Duration::from_secs(2);
 /// Longer than the propagation and the validation together.
-const LIFETIME: Millis = Millis::seconds(420);
+const LIFETIME: Millis = Millis::seconds(480);
 
 impl Leader {
     /// Orders a certificate. See [`acme::order`].
@@ -31,11 +27,12 @@ impl Leader {
         server: &Acme,
         credentials: &[u8],
         host: &str,
+        has_failed: bool,
     ) -> Result<Secret<String>, Failure> {
         let (dns, resolver) = EntryPoint::of(&self.parts.replica.state(), gateway)
             .and_then(|point| Some((point.dns()?.clone(), point.settings.entry.resolver.clone())))
             .context("this platform may not change DNS")?;
-        let (resolver, presented) = (Resolver::new(resolver.as_deref()).await, OnceLock::new());
+        let (resolver, presented) = (Resolver::new(resolver.as_deref()), OnceLock::new());
         let name = challenge_name(&resolver, &dns, host).await?;
         let present = |value| -> futures::future::BoxFuture<'_, Result<()>> {
             let challenge = presented.get_or_init(|| DnsChallenge {
@@ -43,7 +40,7 @@ impl Leader {
                 value,
                 expires: self.now().after(LIFETIME),
             });
-            Box::pin(self.present(gateway, &dns, &resolver, challenge))
+            Box::pin(self.present(gateway, &dns, &resolver, challenge, has_failed))
         };
         let result = acme::order(server, credentials, host, Some(&present)).await;
         if let Some(challenge) = presented.get() {
@@ -53,13 +50,14 @@ impl Leader {
         result
     }
 
-    /// A failed validation counts against the server's limit, so this returns only once the zone's servers have the record.
+    /// Returns once the zone's servers have the record.
     async fn present(
         &self,
         gateway: &Name,
         dns: &Dns,
         resolver: &Resolver,
         challenge: &DnsChallenge,
+        has_failed: bool,
     ) -> Result<()> {
         let secret = self.provider_secret(&dns.secret)?;
         self.record_entry(gateway, |entry| {
@@ -69,15 +67,13 @@ impl Leader {
         })
         .await?;
         set_challenge(dns, secret.expose(), challenge, true).await?;
-        let deadline = Instant::now() + PROPAGATION_MAX;
-        loop {
-            let served = resolver.check_served(&dns.zone, challenge).await;
-            // Also after the last check: one address can stand for many servers.
-            sleep(POLL).await;
-            if served.is_ok() || Instant::now() >= deadline {
-                return served;
-            }
-        }
+        super::propagation::wait(
+            resolver,
+            &dns.zone,
+            (std::slice::from_ref(&challenge.name), Some(&challenge.value)),
+            has_failed,
+        )
+        .await
     }
 
     async fn remove_challenge(&self, gateway: &Name, dns: &Dns, challenge: &DnsChallenge) -> Result<()> {

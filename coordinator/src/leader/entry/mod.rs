@@ -3,6 +3,8 @@
 
 mod challenge;
 mod duty;
+mod probe;
+mod propagation;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +14,7 @@ use futures::StreamExt as _;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::FuturesUnordered;
 use muster_core::facts::entry::EntryPoint;
+use muster_core::reconcile::pass_over_holder;
 use muster_core::state::Entry;
 use muster_core::state::format::FORMAT_4;
 use muster_model::ids::Name;
@@ -22,13 +25,15 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::duty::{Duty, Wanted};
 use super::{Leader, TICK};
-use crate::entry::RateLimited;
+use crate::entry::{RateLimited, may_concern_host};
 
 /// Results are read back this often, which finds expired tokens and a former leader's late requests.
 const VERIFY_EVERY: Duration = Duration::from_secs(60);
 /// The same once after a change.
 const VERIFY_AFTER: Duration = Duration::from_secs(10);
 const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+/// Consecutive failures after which another host is chosen for a floating address.
+const REFUSALS_MAX: u32 = 3;
 const RECORD_ATTEMPTS: u32 = 20;
 
 impl Leader {
@@ -64,10 +69,17 @@ impl Leader {
     }
 
     async fn keep_duty(&self, (gateway, duty): (Name, Duty), mut changes: watch::Receiver<Wanted>) {
-        let (mut retry, mut is_new) = (RETRY.0, true);
+        let (mut retry, mut is_new, mut failures) = (RETRY.0, true, 0_u32);
         loop {
             let wanted = changes.borrow_and_update().clone();
-            let result = self.perform(&gateway, duty, &wanted).await;
+            let result = self.perform(&gateway, duty, &wanted, is_new || failures > 0).await;
+            failures = if result.is_ok() {
+                0
+            } else if is_new {
+                1
+            } else {
+                failures.saturating_add(1)
+            };
             let demanded = result.as_ref().err().and_then(|error| error.downcast_ref::<RateLimited>()?.0);
             let earliest = Instant::now() + demanded.unwrap_or_default();
             let pause;
@@ -75,6 +87,13 @@ impl Leader {
                 Ok(()) => (if is_new { VERIFY_AFTER } else { VERIFY_EVERY }, RETRY.0),
                 Err(error) => {
                     self.record_entry(&gateway, |entry| duty.fail(entry, &error)).await.ok();
+                    if let Wanted::Assignment { host, .. } = &wanted
+                        && failures >= REFUSALS_MAX
+                        && may_concern_host(&error)
+                        && let Some(command) = pass_over_holder(&self.parts.replica.state(), &gateway, host)
+                    {
+                        self.propose_command(&command).await;
+                    }
                     (retry, RETRY.1.min(retry * 2))
                 }
             };

@@ -44,6 +44,7 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
     report.facts.features.truncate(super::FEATURES_MAX);
     report.facts.shut_out.truncate(SHUT_OUT_MAX);
     report.facts.floating.truncate(SHUT_OUT_MAX);
+    report.facts.ipv6.truncate(if state.format < FORMAT_5 { 0 } else { SHUT_OUT_MAX });
     report.conditions.truncate(CONDITIONS_MAX);
     for condition in &mut report.conditions {
         condition.code.truncate(condition.code.floor_char_boundary(NAME_LEN_MAX));

@@ -1,5 +1,6 @@
 //! Changes to the entry point of a gateway.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use muster_model::ids::Name;
@@ -21,7 +22,8 @@ pub fn set(state: &mut State, name: &Name, new: &Arc<Entry>, meta: LogMeta) -> R
     let addresses: Vec<String> = new.published.iter().map(ToString::to_string).collect();
     let notes = [
         (old.hosts != new.hosts && !hosts.is_empty()).then(|| changed(&hosts.join(", "))),
-        (old.published != new.published && !addresses.is_empty()).then(|| published(&addresses.join(", "))),
+        (old.published != new.published && new.published.iter().any(IpAddr::is_ipv4))
+            .then(|| published(&addresses.join(", "))),
         new.dns_problem.as_deref().filter(|_| old.dns_problem.is_none()).map(failed),
         new.floating_problem.as_deref().filter(|_| old.floating_problem.is_none()).map(failed),
     ];

@@ -1,7 +1,7 @@
 //! Where a gateway's clients are sent, and what the providers have confirmed (ADR 51). Only in state format 4.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv6Addr};
 
 use muster_model::ids::HostId;
 use muster_model::time::Timestamp;
@@ -18,13 +18,19 @@ pub struct Entry {
     /// The names at which Muster may have created records.
     pub names: BTreeSet<String>,
     /// The addresses that the DNS provider has confirmed.
-    pub published: BTreeSet<Ipv4Addr>,
+    pub published: BTreeSet<IpAddr>,
+    /// Whether the leader could connect to each IPv6 address of the gateway. Only in state format 5.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub reached: BTreeMap<Ipv6Addr, bool>,
     /// Why the last DNS update failed.
     pub dns_problem: Option<String>,
     /// The host that the provider of the floating address has confirmed.
     pub assigned: Option<HostId>,
     /// Why the last assignment failed.
     pub floating_problem: Option<String>,
+    /// Why the provider would not assign the address to these hosts. Only in state format 5.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unfit: BTreeMap<HostId, String>,
     /// Route names that do not resolve to the gateway, with their wrong addresses; none if they have no record.
     pub wrong_records: BTreeMap<String, BTreeSet<IpAddr>>,
     /// How often such records were corrected. Failed ACME orders are retried then.

@@ -19,7 +19,7 @@ pub const HISTORY: &[(u32, &str)] = &[
     (
         FORMAT_5,
         "failover limits, waits after an outage, successors of copies, writes left behind, the order of deploys, \
-         abandoned statements, blue-green updates, the images on hosts and in backups",
+         abandoned statements, blue-green updates, the images on hosts and in backups, IPv6",
     ),
 ];
 

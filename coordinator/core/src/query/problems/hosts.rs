@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use muster_model::ids::Name;
-use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL};
+use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL, TRIAL_FAILED};
 use muster_model::view::{PlatformView, ProblemType, ProblemView};
 
 use crate::facts::brake;
@@ -33,6 +33,7 @@ pub fn all(state: &State, view: &PlatformView) -> Vec<ProblemView> {
     let mut problems: Vec<_> =
         state.hosts.values().filter(|host| has_failed(host)).map(|host| outage(host, hold.clone())).collect();
     problems.extend(state.hosts.values().filter_map(full_disk));
+    problems.extend(state.hosts.values().filter_map(failed_trial));
     problems.extend(crate::query::holds::problems(state, view.at));
     for one in view.coordinators.iter().filter(|one| one.voter && one.reachable == Some(false)) {
         let address = one.endpoint.parse::<SocketAddr>().ok().map(|address| address.ip());
@@ -90,5 +91,20 @@ fn full_disk(host: &Host) -> Option<ProblemView> {
         urgent,
         details: vec![condition.text.clone()],
         ..ProblemView::new(ProblemType::DiskFull, "disk", name, summary, "muster data ls".to_owned())
+    })
+}
+
+fn failed_trial(host: &Host) -> Option<ProblemView> {
+    let (name, condition) = (host.name.as_str(), host.conditions.iter().find(|it| it.code == TRIAL_FAILED)?);
+    let summary = format!("containers do not work correctly on host {name}");
+    Some(ProblemView {
+        details: vec![condition.text.clone()],
+        ..ProblemView::new(
+            ProblemType::HostImpaired,
+            "trial",
+            name,
+            summary,
+            format!("muster explain {name}"),
+        )
     })
 }

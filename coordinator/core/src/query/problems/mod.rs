@@ -23,6 +23,7 @@ pub fn all(state: &State, view: &PlatformView, outside: &Outside) -> Vec<Problem
     problems.extend(operations.map(|operation| paused(state, operation)));
     problems.extend(recovery::all(state, view, outside));
     problems.extend(left_behind::all(state));
+    problems.extend(super::notifications::problems(state));
     // For a crash loop or a full disk, only its notification records a start.
     for problem in &mut problems {
         let announced = state.notifications.open.get(&problem.id).and_then(|open| open.problem.since);

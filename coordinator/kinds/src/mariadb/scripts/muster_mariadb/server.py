@@ -27,7 +27,7 @@ def initialize(volume: Volume) -> None:
     subprocess.run(["mariadb-install-db", *options, "--skip-test-db", "--auth-root-authentication-method=socket",
                     "--auth-root-socket-user=mysql"], check=True, stdout=subprocess.DEVNULL)
     subprocess.run(["mariadbd", *options, "--bootstrap", "--log-warnings=0"], input=zones.statements(volume), check=True)
-    sync(staging)
+    subprocess.run(["sync", "--file-system", staging], check=True)
     staging.rename(volume.data)
     sync(volume.root)
 
