@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::io::Write;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bollard::container::LogOutput;
@@ -37,6 +37,7 @@ use super::docker_program::{converse, kill};
 use super::images::{EngineImage, ImageStore};
 use super::networks::engine_network;
 use super::networks::{EngineError as NetworkError, EngineNetwork, NetworkEngine};
+use super::oom_kills::OomKills;
 use super::recent::Recent;
 use super::{
     Call, Change, ContainerRuntime, EngineError, Exited, ImageConfig, ImageVolume, Input, LABEL_PLATFORM,
@@ -85,7 +86,8 @@ pub struct DockerEngine {
     client: tokio::sync::OnceCell<Docker>,
     pub(super) image_list: Recent<Vec<EngineImage>>,
     pub(super) image_store: Recent<ImageStore>,
-    pub(super) journal: std::sync::OnceLock<Journal>,
+    pub(super) journal: OnceLock<Journal>,
+    oom_kills: Mutex<OomKills>,
 }
 
 impl DockerEngine {
@@ -98,8 +100,15 @@ impl DockerEngine {
             client: tokio::sync::OnceCell::new(),
             image_list: Recent::new(),
             image_store: Recent::new(),
-            journal: std::sync::OnceLock::new(),
+            journal: OnceLock::new(),
+            oom_kills: Mutex::default(),
         })
+    }
+
+    fn read_oom_kills(&self) -> MutexGuard<'_, OomKills> {
+        let mut kills = self.oom_kills.lock().unwrap_or_else(PoisonError::into_inner);
+        kills.read();
+        kills
     }
 
     async fn network_client(&self) -> Result<DockerNetworks, NetworkError> {
@@ -141,6 +150,7 @@ impl DockerEngine {
     }
 
     async fn summaries(&self, platform: &str, tasks: bool) -> Result<Vec<ContainerSummary>, EngineError> {
+        drop(self.read_oom_kills());
         let options = ListContainersOptions {
             all: true,
             filters: Some(filter("label", [format!("{LABEL_PLATFORM}={platform}")])),
@@ -456,6 +466,9 @@ impl ContainerRuntime for DockerEngine {
                 }
             })
             .filter_map(|event| async move { event.ok().map(|event| kind_of(&event)) })
+            .flat_map(|change| {
+                stream::iter(self.read_oom_kills().missing_before(&change).into_iter().chain([change]))
+            })
             .boxed()
     }
 }

@@ -159,24 +159,32 @@ impl DockerEngine {
     async fn settle(&self, journal: &Journal, stays_open: bool) -> Result<bool, EngineError> {
         let mut record = journal.record.borrow().clone();
         record.close(&boot(), &self.keys().await?);
-        let mut is_intact = true;
-        for (id, keys) in self.suspect_images(&record.suspects).await? {
-            if self.in_use().await?.contains(&id) {
-                record.suspects.retain(|key| !keys.contains(key));
-                continue;
-            }
-            tracing::warn!(image = id, "removing an image that a power cut may have damaged");
-            let (_changing, options) =
-                (self.image_list.changing(), RemoveImageOptions { force: true, ..Default::default() });
-            within(PATIENCE, self.client().await?.remove_image(&id, Some(options), None)).await?;
-            is_intact = false;
-        }
+        let is_intact = !self.remove_suspects(&mut record.suspects).await?;
         let (synced, directory) = (self.keys().await?, self.store().await?.directory);
         let sync = move || std::io::Result::Ok(rustix::fs::syncfs(fs::File::open(directory)?)?);
         tokio::task::spawn_blocking(sync).await.map_err(unsynced)?.map_err(unsynced)?;
         record.suspects.retain(|key| synced.contains(key));
         record.open = stays_open.then(|| (boot(), synced));
         journal.store(record).await.map(|()| is_intact)
+    }
+
+    /// Returns whether it removed an image. The layers of one that has a container cease to be suspect.
+    async fn remove_suspects(&self, suspects: &mut Keys) -> Result<bool, EngineError> {
+        let (images, mut has_removed) = (self.suspect_images(suspects).await?, false);
+        let used = if images.is_empty() { Keys::new() } else { self.in_use().await? };
+        suspects.retain(|key| !images.iter().any(|(id, keys)| used.contains(id) && keys.contains(key)));
+        for (id, _) in images.iter().filter(|(_, keys)| !keys.is_disjoint(suspects)) {
+            let (_changing, force) =
+                (self.image_list.changing(), RemoveImageOptions { force: true, ..Default::default() });
+            let removed = within(PATIENCE, self.client().await?.remove_image(id, Some(force), None)).await;
+            tracing::warn!(image = id, error = ?removed.as_ref().err(), "removing an image that a power cut may have damaged");
+            match removed {
+                Err(error @ EngineError::NotAnswering(_)) => return Err(error),
+                // One that Docker keeps must not block other images.
+                removed => has_removed |= removed.is_ok(),
+            }
+        }
+        Ok(has_removed)
     }
 
     async fn keys(&self) -> Result<Keys, EngineError> {

@@ -19,6 +19,7 @@ mod docker_trial;
 pub mod fake;
 pub mod images;
 pub mod networks;
+mod oom_kills;
 mod recent;
 
 use std::collections::BTreeMap;

@@ -59,11 +59,12 @@ def resuming(base: Any) -> Any:
     class Ha(base):
         def __init__(self, daemon: Any) -> None:
             super().__init__(daemon)
-            self.may_resume = marker(self.state_handler, FOUNDER).exists()
+            self.is_founder = self.may_resume = marker(self.state_handler, FOUNDER).exists()
 
         def bootstrap(self) -> Any:
             if self.cluster.initialize is None:
                 set_marker(marker(self.state_handler, FOUNDER), True)
+                self.is_founder = True
             return super().bootstrap()
 
         def load_cluster_from_dcs(self) -> None:
@@ -75,5 +76,8 @@ def resuming(base: Any) -> Any:
                 self.state_handler.bootstrapping = True
                 self._async_executor.try_run_async("bootstrap", self.state_handler.start)
             self.may_resume = False
+            if self.is_founder and self.cluster.initialize:
+                self.is_founder = False
+                set_marker(marker(self.state_handler, FOUNDER), False)
 
     return Ha

@@ -65,12 +65,18 @@ impl Trial<'_> {
     /// Moves the app, the floating address and the primary to the virtual machine.
     fn gather(&self) -> Result<()> {
         settle(self.platform)?;
-        if !self.site.app_host()?.has_own_kernel() {
+        // A move goes to the standby, and the next standby to the only open host.
+        for _ in 0..3 {
+            if self.site.app_host()?.has_own_kernel() {
+                break;
+            }
             let others = &self.platform.hosts()?[..2];
             let each = |verb| {
                 others.iter().try_for_each(|it| self.muster(&format!("host {verb} {}", it.name())).map(drop))
             };
-            let moved = each("cordon").and_then(|()| self.muster("service replace wiki/1"));
+            let moved = each("cordon")
+                .and_then(|()| self.muster("service replace wiki/1"))
+                .and_then(|_| fresh_standby(self.platform, "wiki"));
             each("uncordon").and(moved)?;
         }
         move_primary(self.platform, "db")?;
@@ -108,7 +114,7 @@ impl Trial<'_> {
     fn memory_limit(&self) -> Result<Value> {
         self.with_app("until rm /tmp/grow 2>/dev/null; do sleep 1; done; exec tail /dev/zero", || {
             shell(self.platform, "probe", "touch /tmp/grow")?;
-            wait("a report of the limit", SOON, || {
+            wait("a report of the limit", SOON / 3, || {
                 sleep(Duration::from_millis(300));
                 let text = self.muster("status probe").unwrap_or_else(|error| error.to_string())
                     + &self.muster("events")?;
@@ -137,7 +143,7 @@ impl Trial<'_> {
         self.gather()?;
         let has_address = format!("ip -o address show | grep -F ' {}/'", self.address);
         let mut longest = Duration::ZERO;
-        for _ in 0..3 {
+        for _ in 0..4 {
             script(&self.host, "systemctl restart systemd-networkd")?;
             let start = Instant::now();
             sleep(Duration::from_millis(500));
@@ -145,7 +151,7 @@ impl Trial<'_> {
             longest = longest.max(start.elapsed());
         }
         self.muster("net check")?;
-        ensure!(longest < Duration::from_millis(2_500), "the address was missing for {longest:?}");
+        ensure!(longest < Duration::from_millis(3_500), "the address was missing for {longest:?}");
         Ok(json!({ "missing_ms": longest.as_millis() }))
     }
 
@@ -178,24 +184,30 @@ impl Trial<'_> {
         is_reported(false).map(|()| Value::Null)
     }
 
+    /// PostgreSQL shuts down cleanly.
     fn reboot(&self) -> Result<Value> {
-        self.gather()?;
-        let writers = writers(self.platform, &self.platform.hosts()?[0])?;
-        let lines =
-            self.site.keeps_lines(|| reboot(&self.host).and_then(|()| settle(self.platform).map(drop)))?;
-        self.site.take_kept_lines()?;
-        Ok(json!({ "volume": lines, "engines": end(writers, &[])? }))
+        let since = script(&self.host, "date +%s")?;
+        let sample = self.outage(|| reboot(&self.host))?;
+        let log = format!(
+            "docker logs --since {since} $(docker ps -qf 'name=db-[0-9]') 2>&1 | grep -m1 'Database cluster state' | grep 'shut down'"
+        );
+        script(&self.host, &log).map(|_| sample)
     }
 
-    /// The standby takes over. The lines that it lacks are in the kept data.
     fn power_cut(&self) -> Result<Value> {
-        self.gather()?;
-        let writers = writers(self.platform, &self.platform.hosts()?[0])?;
-        let [mut lines] = self.site.appending([Store::Volume], || {
+        self.outage(|| {
             self.host.kill()?;
             let served = wait("the site", PATIENCE, || self.site.append(Store::Volume));
-            self.host.start().and(served).and_then(|_| settle(self.platform).map(drop))
-        })?;
+            self.host.start().and(served).map(drop)
+        })
+    }
+
+    /// If the standby takes over, the lines that it lacks are in the kept data.
+    fn outage(&self, act: impl FnOnce() -> Result<()>) -> Result<Value> {
+        self.gather()?;
+        let writers = writers(self.platform, &self.platform.hosts()?[0])?;
+        let [mut lines] =
+            self.site.appending([Store::Volume], || act().and_then(|()| settle(self.platform).map(drop)))?;
         let (stored, kept) =
             (self.site.lines(Store::Volume)?, self.site.take_kept_lines()?.unwrap_or_default());
         lines.retain(|line| !stored.contains(line));

@@ -23,7 +23,7 @@ const GAP_MAX: Duration = Duration::from_secs(20);
 const SHOP: &str = r##"  shop:
     kind: app
     image: muster/busybox:1.35
-    command: [sh, -c, "install -D /client /tmp/cgi-bin/client; touch /tmp/index.html; exec httpd -f -p 8080 -h /tmp"]
+    command: [sh, -c, "cd /tmp; mkdir cgi-bin; cp /client cgi-bin; chmod +x cgi-bin/client; touch index.html; exec httpd -f -p 8080 -h /tmp"]
     files: [{ path: /client, content: "#!/bin/sh\nprintf '\\r\\n%s' \"$HTTP_X_FORWARDED_FOR\"" }]
     read_only: false
     replicas: 3
