@@ -48,10 +48,7 @@ pub(super) async fn ask(target: &Target, ask: &S3Ask, limit: Duration) -> Result
         S3What::Heal { token: Some(token), except } => {
             s3_heal::follow(&caller, token, except, limit).await.map(text)
         }
-        S3What::ImportUsers(users) => {
-            let archive = s3_users::archive(users, &target.secrets)?;
-            caller.call("PUT", "/minio/admin/v3/import-iam", archive).await.map(told)
-        }
+        S3What::ImportUsers(users) => s3_users::import(&caller, users, &target.secrets).await.map(told),
     }
 }
 

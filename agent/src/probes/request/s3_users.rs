@@ -1,4 +1,4 @@
-//! The archive in which an S3 server takes users with their policies. It holds their secret keys, so it exists in memory only.
+//! Imports users with their policies into an S3 server. The archive holds their secret keys, so it exists in memory only.
 
 use std::collections::BTreeMap;
 use std::io::{Cursor, Write};
@@ -8,13 +8,39 @@ use serde_json::{Value, json};
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
+use super::s3_caller::Caller;
 use crate::container::secrets::SecretMap;
 
 /// What the server wants to read as the time of a mapping; it keeps it and decides nothing by it.
 const UPDATED_AT: &str = "2026-01-01T00:00:00Z";
 
+/// MinIO's status for an administrative request that it does not know.
+const UNKNOWN_REQUEST: u16 = 426;
+
+/// The status is 200 even if entries have failed, and only version 2 of the request lists them.
+pub(super) async fn import(
+    caller: &Caller,
+    users: &[S3User],
+    secrets: &SecretMap,
+) -> Result<(u16, Vec<u8>), String> {
+    let archive = archive(users, secrets)?;
+    match caller.call("PUT", "/minio/admin/v3/import-iam-v2", archive.clone()).await? {
+        (UNKNOWN_REQUEST, _) => caller.call("PUT", "/minio/admin/v3/import-iam", archive).await,
+        (200, body) => check_result(&body).map(|()| (200, Vec::new())),
+        other => Ok(other),
+    }
+}
+
+fn check_result(body: &[u8]) -> Result<(), String> {
+    let result: Value = serde_json::from_slice(body).map_err(|error| format!("invalid response: {error}"))?;
+    let failed = ["users", "userPolicies"].iter().find_map(|list| result["failed"][list].get(0));
+    failed.map_or(Ok(()), |entry| {
+        Err(format!("the server did not store user {} with its policy", entry["name"]))
+    })
+}
+
 /// Users and what they may do. Policies themselves are made beforehand.
-pub(super) fn archive(users: &[S3User], secrets: &SecretMap) -> Result<Vec<u8>, String> {
+fn archive(users: &[S3User], secrets: &SecretMap) -> Result<Vec<u8>, String> {
     let mut logins: BTreeMap<&str, Value> = BTreeMap::new();
     let mut mappings: BTreeMap<&str, Value> = BTreeMap::new();
     for user in users {
@@ -39,6 +65,13 @@ mod tests {
     use muster_runtime::secret::Secret;
 
     use super::*;
+
+    #[test]
+    fn a_user_without_its_policy_is_a_failure() {
+        check_result(br#"{"added":{"users":["app"]},"failed":{}}"#).unwrap();
+        let partial = br#"{"added":{"users":["app"]},"failed":{"userPolicies":[{"name":"app","error":{}}]}}"#;
+        assert!(check_result(partial).unwrap_err().contains("app"));
+    }
 
     #[test]
     fn keys_come_from_secrets_and_a_missing_one_is_named() {

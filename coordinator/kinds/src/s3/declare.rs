@@ -46,6 +46,9 @@ const REMOVE_USER_FIRST: &str = "first no user ";
 const ALREADY_DONE: [&str; 2] = ["BucketAlreadyOwnedByYou", "XMinioAdminNoSuchUser"];
 /// The number of attempts per call.
 const TRIES_MAX: usize = 10;
+/// Failed imports of the users after which their policies are sent again. A server that receives a policy while it starts can
+/// drop it from its cache.
+const RESEND_POLICIES_AFTER: usize = 3;
 /// The timeout of one call.
 const TIMEOUT_MS: u64 = 10_000;
 
@@ -144,7 +147,7 @@ fn calls(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Call> {
     };
     let users = settings.users.iter().map(user).collect();
     calls.push(Call {
-        label: "users".to_owned(),
+        label: USERS.to_owned(),
         status: reason::applying_users(),
         what: S3What::ImportUsers(users),
     });
@@ -263,7 +266,12 @@ pub fn proceed(
             // The spec has changed; a new operation applies it.
             None => return ProcedureStep::Done(reason::spec_changed()),
         };
-        at = if failure(outcome).is_none() { last + 1 } else { last };
+        let tries = answers.iter().filter(|(earlier, _)| earlier == label).count();
+        at = match failure(outcome) {
+            None => last + 1,
+            Some(_) if label == USERS && tries == RESEND_POLICIES_AFTER => last - settings.policies.len(),
+            Some(_) => last,
+        };
     }
     match calls.into_iter().nth(at) {
         Some(call) => attempt(service, call, answers),

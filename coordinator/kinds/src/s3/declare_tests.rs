@@ -71,6 +71,8 @@ fn the_spec_is_applied_one_call_at_a_time() {
     facts.records = &records;
     assert!(declare::due(&facts, settings).is_some());
     let failed = ("users".to_owned(), TaskOutcome::Failed { why: "503".to_owned() });
+    let step = declare::proceed(&facts, settings, &procedure, &vec![failed.clone(); 3]);
+    assert!(matches!(step, ProcedureStep::Task { label, .. } if label == "policy auditor"));
     let step = declare::proceed(&facts, settings, &procedure, &vec![failed; 10]);
     let failed = super::reason::request_failed(&super::reason::applying_users(), "503");
     assert!(matches!(step, ProcedureStep::NeedsOperator { reason, .. } if reason == failed));

@@ -53,9 +53,8 @@ fn encrypted(platform: &Platform) -> Result<Value> {
     create(platform, VAULT)?;
     let host = platform.service("vault")?.members.remove(0).host;
     ensure!(host.as_str() == machine(platform)?.name(), "it runs on {host}");
-    let samples = [drills::run(platform, "vault", "freeze", 10), drills::kill_coordinator(platform, "vault")];
-    remove(platform, &["vault"])?;
-    samples.into_iter().collect()
+    let sample = drills::kill_coordinator(platform, "vault");
+    remove(platform, &["vault"]).and(sample)
 }
 
 fn lose_power(platform: &Platform, kind: &str) -> Result<Value> {
@@ -74,7 +73,10 @@ fn lose_power(platform: &Platform, kind: &str) -> Result<Value> {
     host.start().and(resumed)?;
     // The comparison reads from the member that has recovered.
     move_primary(platform, kind)?;
-    let sample = end(writers, &["redis".to_owned()])?;
+    let mut sample = end(writers, &["redis".to_owned()])?;
+    if kind == "mariadb" {
+        sample["freeze"] = drills::run(platform, kind, "freeze", 10)?;
+    }
     settle(platform)?;
     remove(platform, &[kind]).map(|()| sample)
 }
