@@ -23,7 +23,7 @@ fn stored(yaml: &str) -> PlatformSpec {
     judge(yaml).unwrap_or_else(|found| panic!("{yaml}{found:?}")).spec
 }
 
-/// Adds the settings that every new service of an engine is stored with.
+/// Adds the settings that every new engine or gateway is stored with.
 fn add_pins(document: &mut Value) {
     let Some(services) = document.get_mut("services").and_then(Value::as_object_mut) else { return };
     for service in services.values_mut() {
@@ -32,6 +32,10 @@ fn add_pins(document: &mut Value) {
             Some("mariadb") => ("version", "11.8"),
             Some("redis") => ("version", "8.0"),
             Some("s3") => ("image", "muster/minio:2026-02-12-p1"),
+            Some("gateway") => {
+                service["ipv6"] = json!(true);
+                continue;
+            }
             _ => continue,
         };
         service["defaults"] = json!(2);

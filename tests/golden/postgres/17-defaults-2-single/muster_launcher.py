@@ -1,4 +1,4 @@
-"""Runs Patroni in this process, with subclasses of five of its classes: launcher.py PROGRAM CONFIG.
+"""Runs Patroni in this process, with subclasses of several of its classes: launcher.py PROGRAM CONFIG.
 
 The subclasses depend on Patroni's internals, so any other release line runs unmodified.
 """
@@ -192,7 +192,9 @@ def extend() -> None:
     patroni.postgresql.PostmasterProcess._is_postmaster_process = lambda process: is_postmaster(process) and process.name() == "postgres"
     # Python's isolated mode leaves this directory out of the path.
     sys.path.append(str(Path(__file__).parent))
-    patroni.ha.Ha, patroni.ha.Rewind = Ha, importlib.import_module("rewind").Rewind
+    first_start = importlib.import_module("first_start")
+    patroni.postgresql.Bootstrap = first_start.Bootstrap
+    patroni.ha.Ha, patroni.ha.Rewind = first_start.resuming(Ha), importlib.import_module("rewind").Rewind
     # The inherited handler refers to its own name, which therefore cannot be replaced.
     patroni.api.RestApiServer.finish_request = lambda server, request, client: RestApiHandler(request, client, server)
 
