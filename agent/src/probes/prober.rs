@@ -1,14 +1,14 @@
 //! Runs each member's health checks at their intervals, and reads its system id once.
-//! Results are stored without interpretation; at most one request per check is in flight.
+//! Results are stored without interpretation; a check is repeated only after its response or its deadline.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::join;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use muster_model::ids::MemberId;
 use muster_model::observed::{Answer, Condition, ProbeResult};
 use muster_model::plan::{Ask, HostPlan, Probe};
@@ -98,16 +98,24 @@ async fn ask_all(shared: &Arc<Shared>) {
                 soonest = soonest.min(*at);
                 continue;
             }
-            // Not again before it was answered: pushed far away here, put right when the answer comes.
-            *at = now + request::deadline(due.probe.timeout_ms) + due.every;
-            under_way.push(question(shared, due.clone(), origin, now));
+            let overdue = now + request::deadline(due.probe.timeout_ms) + due.every;
+            *at = overdue;
+            under_way.push(question(shared, due.clone(), origin, now).map(move |done| (done, overdue)));
         }
         tokio::select! {
             () = tokio::time::sleep_until(soonest) => {}
-            Some((key, again)) = under_way.next(), if !under_way.is_empty() => {
-                next.entry(key).and_modify(|at| *at = again);
+            Some(((key, again), overdue)) = under_way.next(), if !under_way.is_empty() => {
+                next.entry(key).and_modify(|at| reschedule(at, overdue, again));
             }
         }
+    }
+}
+
+/// Only the newest request of a check schedules the next. Otherwise each overdue one would start its own series, and their
+/// load would keep the checks failing after an overload has ended.
+fn reschedule(at: &mut Instant, overdue: Instant, again: Instant) {
+    if *at == overdue {
+        *at = again;
     }
 }
 
@@ -251,6 +259,17 @@ fn read_system_id(answer: &Answer) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_superseded_request_schedules_no_other() {
+        let now = Instant::now();
+        let [first, second] = [3, 6].map(|seconds| now + Duration::from_secs(seconds));
+        let mut at = second;
+        reschedule(&mut at, first, now);
+        assert_eq!(at, second);
+        reschedule(&mut at, second, now);
+        assert_eq!(at, now);
+    }
 
     #[test]
     fn alignment_never_delays_a_check() {
