@@ -298,7 +298,8 @@ fn profile_is_hardened() {
     let profile = docker(&["inspect", "-f", format, "muster-agent-test-1-m1"]).unwrap();
     assert_eq!(
         profile,
-        "12345:12346 true [ALL] [no-new-privileges:true] false no 50 none map[max-file:3 max-size:10m]"
+        "12345:12346 true [ALL] [no-new-privileges:true] false no 50 none \
+         map[max-buffer-size:4m max-file:3 max-size:10m mode:non-blocking]"
     );
     let all = docker(&["inspect", "muster-agent-test-1-m1"]).unwrap();
     assert!(!all.contains(SECRET));
