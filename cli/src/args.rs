@@ -24,6 +24,7 @@ mod reference;
 mod restore;
 mod secret;
 mod service;
+mod upkeep;
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -56,6 +57,7 @@ pub use recover::RecoverArgs;
 pub use restore::{DataCommand, RestoreArgs};
 pub use secret::{SecretCommand, SetSecretArgs};
 pub use service::{DataArgs, ServiceCommand};
+pub use upkeep::{DoctorArgs, PatchArgs, UpdateArgs};
 
 /// The version and the commit of this binary.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MUSTER_COMMIT"), ")");
@@ -78,6 +80,7 @@ Define
 
 Inspect
   status       Show the health of the platform or of one service
+  doctor       Check that the platform is ready for production
   ui           Open the web console
   ps           List members and their hosts
   top          Show the CPU and memory use of members
@@ -108,6 +111,8 @@ Operate
   coordinator  List or remove coordinators
   snapshot     Save a snapshot of the control plane
   upgrade      Upgrade Muster itself: list the steps, or carry them out over SSH
+  update       Take the fixes that existing services do not have yet
+  patch        Install security updates in Muster's images and on the hosts
   operator     List, add or revoke operators
   token        Create a join token for a host or coordinator
 
@@ -143,7 +148,7 @@ Examples
   muster drill run kill-primary                what a failover costs clients
 
 Exit codes
-  0 success   1 error   2 plan has changes   3 refused for safety   4 paused, failed or rolled back
+  0 success   1 error   2 changes pending   3 refused for safety   4 paused, failed or rolled back
   5 drill missed a threshold   6 no coordinator responds   64 invalid command line
 ";
 
@@ -321,6 +326,12 @@ pub enum Command {
     Coordinator(CoordinatorCommand),
     /// List the steps of an upgrade of Muster itself, or carry them out with --ssh
     Upgrade(UpgradeArgs),
+    /// Take the fixes that existing services do not have yet
+    Update(UpdateArgs),
+    /// Install security updates in Muster's images and on the hosts
+    Patch(PatchArgs),
+    /// Check that the platform is ready for production, or collect the files for a bug report
+    Doctor(DoctorArgs),
     /// List, add or revoke operators
     #[command(subcommand)]
     Operator(OperatorCommand),
@@ -362,13 +373,13 @@ pub struct ScopeArgs {
     /// Create only the services up to this phase, and those that they use: gateway, identity, apps, data, observability
     #[arg(long)]
     pub phase: Option<muster_spec::Phase>,
-    /// Update catalog services to the built-in manifests of this version; by default they keep theirs
+    /// Also take the pending updates of manifests; see `muster update`
     #[arg(long)]
     pub upgrade_catalog: bool,
-    /// Update the backup containers to the images of this version; by default they keep theirs
+    /// Also take the pending update of the backup images
     #[arg(long)]
     pub upgrade_backups: bool,
-    /// Update existing members with the corrections that `plan` lists; by default they keep their configuration
+    /// Also take the pending updates of members' configuration, except `defaults-2`
     #[arg(long)]
     pub upgrade_members: bool,
 }

@@ -26,7 +26,7 @@ pub enum Exit {
     Ok,
     /// An error; nothing is promised about what was done.
     Error,
-    /// `plan`: the spec would change something. `upgrade`: steps are left.
+    /// `plan`: the spec would change something. `upgrade`, `update`, `patch`, `doctor`: something remains to be done.
     Changes,
     /// A safety gate refused; nothing was done.
     Refused,

@@ -15,7 +15,7 @@ KINDS = HERE.parents[1] / "coordinator/kinds/src"
 GOLDEN = HERE.parent / "golden"
 PREFIX = "/muster/test/db/"
 UID = 5432
-EXTENSIONS = {"extensions.py": "launcher.py", "rewind.py": "rewind.py", "first_start.py": "first_start.py"}
+PACKAGE = KINDS / "postgres/muster_postgres"
 PASSWORD = "password"
 ROLES = f"""CREATE ROLE app LOGIN PASSWORD '{PASSWORD}'; CREATE ROLE muster_probe LOGIN CONNECTION LIMIT 4 PASSWORD '{PASSWORD}';
 CREATE TABLE ledger (entry text PRIMARY KEY); GRANT ALL ON ledger TO app;"""
@@ -54,7 +54,7 @@ class Member:
                            for source, rule in (("local", "trust"), ("host", "127.0.0.0/8 scram-sha-256"))],
             },
         }
-        extensions = {name: (KINDS / "postgres" / source).read_text() for name, source in EXTENSIONS.items() if lab.is_extended}
+        extensions = {str(path.relative_to(PACKAGE.parent)): path.read_text() for path in PACKAGE.rglob("*.py") if lab.is_extended}
         files = lab.files({**extensions, "patroni.yml": json.dumps(config), "launcher.py": (HERE / "launcher.py").read_text(),
                            "secrets/probe": PASSWORD, "secrets/restapi": PASSWORD})
         mounts = {"/muster:ro": files, "/data": lab.directory(UID), "/hooks": self.hooks}
@@ -136,7 +136,7 @@ class Cluster(Lab):
     def files(self, texts: dict[str, str]) -> Path:
         directory = self.directory(mode=0o755)
         for path, text in texts.items():
-            (directory / path).parent.mkdir(exist_ok=True)
+            (directory / path).parent.mkdir(parents=True, exist_ok=True)
             (directory / path).write_text(text)
         return directory
 

@@ -34,6 +34,6 @@ if __name__ == "__main__":
 
     hook(AbstractDCS, "write_sync_state", "sync")
     hook(Ha, "acquire_lock", "lock")
-    if Path("/muster/extensions.py").exists():
-        importlib.import_module("extensions").extend()
+    if Path("/muster/muster_postgres").exists():
+        importlib.import_module("muster_postgres.launcher.main").extend()
     main()

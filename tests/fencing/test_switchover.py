@@ -57,7 +57,7 @@ class Switchover(Cluster):
                 "request": json.dumps({"leader": self.leader.name, "candidate": candidate or self.standby.name}),
                 "poolers": poolers, "proxies": [f"{self.host}:{self.proxy_port}"], "drain_seconds": drain_seconds, "pause_seconds": 30,
                 "standbys": None}
-        return ["exec", self.leader.container, "python", "-c", (KINDS / "postgres/switchover.py").read_text(), json.dumps(plan)]
+        return ["exec", self.leader.container, "python", "-c", (KINDS / "postgres/muster_postgres/tasks/switchover.py").read_text(), json.dumps(plan)]
 
     def switch_over(self, poolers: list[str], drain_seconds: float = 5) -> str:
         output = docker(*self.script(poolers, drain_seconds=drain_seconds))

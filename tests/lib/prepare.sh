@@ -94,9 +94,9 @@ build_commit() {
   cp "$source-target"/release/muster{,-agent,-coordinator} "$directory.part/" && mv "$directory.part" "$directory" && rm -rf "$source"
 }
 
-# The binaries that scenarios upgrade from and downgrade to: 0.1.0, 0.2.0, and an earlier commit with this state format.
+# The binaries that scenarios upgrade from and downgrade to: each release, and an earlier commit with this state format.
 build_earlier() {
   export MUSTER_EARLIER_BIN_DIR MUSTER_SAME_FORMAT_BIN_DIR
-  MUSTER_EARLIER_BIN_DIR=$(build_commit "${MUSTER_EARLIER:-f1f638d}") && build_commit 51859dac >/dev/null &&
+  MUSTER_EARLIER_BIN_DIR=$(build_commit "${MUSTER_EARLIER:-f1f638d}") && build_commit 51859dac >/dev/null && build_commit 44647d55 >/dev/null &&
     MUSTER_SAME_FORMAT_BIN_DIR=$(build_commit "$(git -C "$CLONE" log -1 --format=%H -- coordinator/state/src/state/format.rs)")
 }

@@ -9,6 +9,7 @@ mod firewall;
 mod flush_time;
 mod host;
 mod mesh;
+pub mod packages;
 pub mod trial;
 
 use std::io::Write;

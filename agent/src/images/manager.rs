@@ -265,7 +265,15 @@ impl ImageManager {
         let has_changed = self.contents.all().await.is_ok_and(|all| {
             let digits = BTreeSet::from_iter(all.iter().map(|(_, content)| tag_digits(&content.fingerprint)));
             let digits = Vec::from_iter(digits);
-            self.shared.state().facts.fingerprints.replace(digits.clone()) != Some(digits)
+            let builds = all.iter().flat_map(|(image, content)| {
+                let ids = content.digests.iter().chain([&content.fingerprint]).map(|id| tag_digits(id));
+                let names = image.tags.iter().filter(|name| name.starts_with("muster/")).cloned();
+                ids.chain(names).map(|key| (key, content.build()))
+            });
+            let facts = &mut self.shared.state().facts;
+            let before =
+                (facts.fingerprints.replace(digits), std::mem::replace(&mut facts.builds, builds.collect()));
+            before.0 != facts.fingerprints || before.1 != facts.builds
         });
         if self.shared.images.hold(book.held(&images)) || has_changed {
             self.shared.changed.notify_one();

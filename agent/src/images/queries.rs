@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 
 use super::fetch::Line;
 use crate::container::image_contents::Contents;
+use crate::container::runtime::images::EngineImage;
 use crate::shared::Shared;
 use crate::state::identity_dir::Link;
 
@@ -75,6 +76,12 @@ impl Queries {
             ImageQuery::Resolve { repository, tag, login } => {
                 json(&contents.docker.resolve_tag(&repository, &tag, login.as_ref()).await)
             }
+            ImageQuery::Packages { id } => json(
+                &Box::pin(contents.docker.packages(&find(contents, &id).await?.id)).await.map_err(text)?,
+            ),
+            ImageQuery::Tag { id, name } => {
+                json(&contents.docker.tag_image(&find(contents, &id).await?.id, &name).await.map_err(text)?)
+            }
             ImageQuery::Export { fingerprint } => json(&export(contents, &fingerprint).await?),
             ImageQuery::Upload { sha256 } if is_digest(&sha256) => {
                 let spool = contents.spool();
@@ -88,9 +95,12 @@ impl Queries {
     }
 }
 
+async fn find(contents: &Contents, id: &str) -> Result<EngineImage, String> {
+    Ok(contents.find(id).await.map_err(text)?.ok_or("the image is not on this host")?.0)
+}
+
 async fn export(contents: &Contents, fingerprint: &str) -> Result<Exported, String> {
-    let (image, _) =
-        contents.find(fingerprint).await.map_err(text)?.ok_or("the image is not on this host")?;
+    let image = find(contents, fingerprint).await?;
     let spool = contents.spool();
     spool.room(image.bytes)?;
     let draft = spool.draft().map_err(text)?;

@@ -105,6 +105,11 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("copies", OnError::Shutdown, crate::copies::run(same(), group.clone()));
     group.spawn("session", OnError::Shutdown, session::run(same(), Arc::clone(&link), group.clone()));
     group.spawn("trial", OnError::Log, crate::doctor::trial::repeat(same(), docker, group.clone()));
+    group.spawn(
+        "packages",
+        OnError::Log,
+        crate::doctor::packages::repeat(same(), state.to_owned(), group.clone()),
+    );
     group.spawn("links", OnError::Log, links::run(same(), group.clone()));
     group.spawn("dns", OnError::Log, dns::run(same(), record.platform_name.clone(), group.clone()));
     group.spawn("images", OnError::Log, images::run(images, group.clone()));

@@ -102,6 +102,10 @@ fn details(host: &HostView) -> String {
     if !labels.is_empty() {
         text.push_str(&format!("labels  {}\n", clean(&labels.join(" "))));
     }
+    if let Some(packages) = &host.facts.packages {
+        let reboot = if packages.reboot { "; a reboot is required" } else { "" };
+        text.push_str(&format!("apt     security updates pending: {}{reboot}\n", packages.security));
+    }
     for image in &host.facts.images {
         text.push_str(&format!("image   {}\n", clean(image)));
     }

@@ -13,7 +13,7 @@ use super::{explain, host};
 use crate::app::App;
 use crate::args::{MaintenanceArgs, RebootArgs};
 use crate::ask::Care;
-use crate::client::{Client, WATCHING};
+use crate::client::{Client, PATIENCE, WATCHING};
 use crate::exit::{self, Exit, Failure};
 use crate::output::clean;
 use crate::pages::{health_word, operation_title};
@@ -69,10 +69,7 @@ pub async fn reboot(app: &App, args: &RebootArgs) -> Result<Exit> {
     } else {
         args.hosts.iter().map(|name| host::find(&view, name)).collect::<Result<_>>()?
     };
-    // Behind some providers' translation no interface has the public address.
-    let own = rustix::system::uname().nodename().to_string_lossy().to_lowercase();
-    let named = |name: &Name| own.split('.').next() == Some(name.as_str());
-    if let Some(own) = hosts.iter().find(|host| is_here(&host.address) || named(&host.name)) {
+    if let Some(own) = hosts.iter().find(|host| is_this_machine(host)) {
         return Err(would_end_itself(&own.name));
     }
     let names: Vec<Name> = hosts.iter().map(|host| host.name.clone()).collect();
@@ -97,6 +94,12 @@ pub async fn reboot(app: &App, args: &RebootArgs) -> Result<Exit> {
         app.console.say(format!("rebooted: {}", list.join(", ")))?;
     }
     Ok(Exit::Ok)
+}
+
+pub(super) fn is_this_machine(host: &HostView) -> bool {
+    // Behind some providers' NAT, no interface has the public address.
+    let own = rustix::system::uname().nodename().to_string_lossy().to_lowercase();
+    is_here(&host.address) || own.split('.').next() == Some(host.name.as_str())
 }
 
 /// Whether this machine has the address: only then it is also where a packet to it would come from.
@@ -136,18 +139,22 @@ async fn one(app: &App, client: &Client, name: &Name, args: &RebootArgs) -> Resu
         app.console.note(format!("{error:#}; waiting for {name} anyway"));
     }
     back(app, client, before, span, failed).await?;
-    // One that was to take nothing new is not filled because of a reboot.
+    leave(client, name, was).await?;
+    well(app, client, name, Instant::now() + span).await
+}
+
+/// Ends maintenance. A host that was cordoned or draining before remains so.
+pub(super) async fn leave(client: &Client, name: &Name, was: Scheduling) -> Result<()> {
     let word = match was {
         Scheduling::Cordoned => "cordoned",
         Scheduling::Draining => "draining",
         Scheduling::Open | Scheduling::Maintenance => "open",
     };
-    host::set(client, name, word, false).await?;
-    well(app, client, name, Instant::now() + span).await
+    host::set(client, name, word, false).await.map(drop)
 }
 
 /// Waits until nothing of the platform runs on the host.
-async fn rest(app: &App, client: &Client, name: &Name, deadline: Instant) -> Result<()> {
+pub(super) async fn rest(app: &App, client: &Client, name: &Name, deadline: Instant) -> Result<()> {
     let mut progress = Progress::new(&app.console);
     loop {
         let status = client.status(WATCHING).await?;
@@ -181,7 +188,7 @@ fn waits(view: &ExplainView) -> Vec<String> {
 }
 
 /// Waits until the host's agent has restarted; not for long if the command `failed` and the host never went away.
-async fn back(
+pub(super) async fn back(
     app: &App,
     client: &Client,
     before: &HostView,
@@ -215,7 +222,7 @@ async fn back(
 }
 
 /// Waits until every host is ready and every service healthy, and nothing is on its way.
-async fn well(app: &App, client: &Client, name: &Name, deadline: Instant) -> Result<()> {
+pub(super) async fn well(app: &App, client: &Client, name: &Name, deadline: Instant) -> Result<()> {
     let (mut progress, mut calm) = (Progress::new(&app.console), 0);
     loop {
         let status = client.status(WATCHING).await?;
@@ -230,7 +237,8 @@ async fn well(app: &App, client: &Client, name: &Name, deadline: Instant) -> Res
             continue;
         };
         if Instant::now() >= deadline {
-            let hint = "no further host is rebooted; fix the problem, then run the command again with the remaining hosts";
+            let hint =
+                "nothing further is restarted; fix the problem, then run the command again for what remains";
             return Err(Failure::new(Exit::Paused, why).code("timeout").hint(hint).into());
         }
         progress.waiting(
@@ -243,12 +251,32 @@ async fn well(app: &App, client: &Client, name: &Name, deadline: Instant) -> Res
     }
 }
 
+/// Refuses a platform that does not become healthy and idle within a few seconds.
+pub(super) async fn require_healthy(app: &App, client: &Client, hint: &str) -> Result<()> {
+    let view = client.status(WATCHING).await?;
+    let why = match view.hosts.iter().find(|host| host.scheduling == Scheduling::Maintenance) {
+        Some(HostView { name, .. }) => {
+            format!("host {name} is in maintenance, which `muster host uncordon {name}` ends")
+        }
+        None => match well(app, client, &view.platform, Instant::now() + PATIENCE).await {
+            Err(error) if exit::of(&error) == Exit::Paused => error.to_string(),
+            other => return other,
+        },
+    };
+    Err(Failure::new(Exit::Refused, format!("nothing was changed: {why}"))
+        .code("platform-unhealthy")
+        .hint(hint)
+        .into())
+}
+
 /// The first thing that is not well.
 fn trouble(status: &PlatformView) -> Option<String> {
     let host = status.hosts.iter().find(|host| host.liveness != Liveness::Ready);
     let service = status.services.iter().find(|service| service.health.word != HealthWord::Healthy);
     let operation = status.operations.first();
+    let coordinator = status.coordinators.iter().find(|one| one.reachable == Some(false));
     host.map(|host| format!("host {} is not ready", host.name))
+        .or_else(|| coordinator.map(|one| format!("coordinator {} is unreachable", one.endpoint)))
         .or_else(|| {
             service.map(|one| {
                 format!("{} is {}: {}", one.name, health_word(one).0, reason::join(&one.health.reasons))
@@ -280,6 +308,9 @@ mod tests {
         for service in &mut view.services {
             service.health.word = HealthWord::Healthy;
         }
+        view.coordinators[0].reachable = Some(false);
+        assert!(trouble(&view).is_some_and(|why| why.starts_with("coordinator ")));
+        view.coordinators.clear();
         assert_eq!(trouble(&view), None);
         view.services[0].health.word = HealthWord::Degraded;
         assert!(trouble(&view).is_some_and(|why| why.contains(view.services[0].name.as_str())));

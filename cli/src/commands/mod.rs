@@ -12,6 +12,7 @@ pub(crate) mod coordinator;
 mod cp;
 mod data;
 mod deploy;
+mod doctor;
 mod drill;
 mod entry;
 mod events;
@@ -33,6 +34,7 @@ mod net;
 mod notify;
 mod op;
 mod operator;
+mod patch;
 mod plan;
 mod platform;
 mod recover;
@@ -47,6 +49,7 @@ mod token;
 mod top;
 mod tunnel;
 mod ui;
+mod update;
 mod upgrade;
 mod upgrade_ssh;
 
@@ -81,6 +84,9 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Coordinator(command) => coordinator::run(app, command).await,
         Command::Upgrade(args) if args.ssh => upgrade_ssh::run(app, &args).await,
         Command::Upgrade(args) => upgrade::run(app, &args.to, args.back).await,
+        Command::Update(args) => Box::pin(update::run(app, &args)).await,
+        Command::Patch(args) => Box::pin(patch::run(app, &args)).await,
+        Command::Doctor(args) => Box::pin(doctor::run(app, &args)).await,
         Command::Platform(command) => platform::run(app, command).await,
         Command::Operator(command) => operator::run(app, command).await,
         Command::Catalog(command) => catalog::run(app, command),

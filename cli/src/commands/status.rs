@@ -85,6 +85,7 @@ fn narrowed(mut view: PlatformView, service: Option<&Name>) -> Result<PlatformVi
         view.services.retain(|one| one.name == *name || one.owner.as_ref() == Some(name));
         let names: Vec<Name> = view.services.iter().map(|one| one.name.clone()).collect();
         view.operations.retain(|one| names.contains(&one.service));
+        view.updates.retain(|one| one.service.as_ref() == Some(name));
         view.drills.retain(|one| names.contains(&one.service));
     }
     Ok(view)

@@ -1,7 +1,7 @@
 //! `muster upgrade`: who does not run a version yet, in the order in which they get it. Changes nothing.
 
 use anyhow::Result;
-use muster_model::view::{CoordinatorDetail, GroupView, HostView, Liveness};
+use muster_model::view::{CoordinatorDetail, GroupView, HostView, Liveness, PlatformView};
 use serde::Serialize;
 
 use super::coordinator;
@@ -31,13 +31,16 @@ pub async fn run(app: &App, to: &str, back: bool) -> Result<Exit> {
             docs/guides/coordinators.md";
         return Err(Failure::new(Exit::Refused, why).hint(hint).into());
     }
-    let mut hosts = client.status(PATIENCE).await?.hosts;
+    let PlatformView { mut hosts, updates, .. } = client.status(PATIENCE).await?;
     hosts.sort_by(|one, other| one.name.cmp(&other.name));
     let steps = steps(&hosts, &group, to, back);
     if app.console.is_json() {
         app.console.json(&steps)?;
     } else {
         app.console.say(page(&steps, to, app.console.paint))?;
+        if steps.is_empty() && !updates.is_empty() {
+            app.console.say(crate::pages::updates(&updates, app.console.paint))?;
+        }
     }
     for host in hosts.iter().filter(|host| host.liveness == Liveness::Down) {
         app.console.note(format!("{} is down; its last reported version is shown", host.name));

@@ -1,11 +1,10 @@
 //! `muster upgrade --ssh`: replaces the binaries and units host by host, and waits for a healthy platform after each step.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::join_all;
-use muster_model::ids::{HostId, Name};
+use muster_model::ids::Name;
 use muster_model::view::{GroupView, HealthWord, Liveness, PlatformView};
 use serde::Serialize;
 
@@ -16,26 +15,17 @@ use crate::ask::Care;
 use crate::client::{Client, PATIENCE};
 use crate::exit::{self, Exit, Failure};
 use crate::output::{Table, Tone, clean};
+use crate::pages;
 use crate::provision::board::Board;
 use crate::provision::checks::{self, UNCHANGED, require_none};
-use crate::provision::destination::{Destination, HostArgument, Overrides};
 use crate::provision::elf::version_numbers;
-use crate::provision::facts::Facts;
 use crate::provision::join::retry;
+use crate::provision::machines::{Machine, connect};
 use crate::provision::payload::{Binary, Payload};
-use crate::provision::record::Record;
-use crate::provision::remote::Remote;
-use crate::provision::{self, AGENT, all, install, server};
+use crate::provision::{self, AGENT, all, install};
 
 /// How long the platform must stay healthy before the next step.
 const SOAK: Duration = Duration::from_secs(2);
-
-/// A machine with an agent or a coordinator of the platform.
-struct Machine {
-    name: Name,
-    remote: Remote,
-    facts: Facts,
-}
 
 /// One binary on one machine.
 #[derive(Serialize)]
@@ -60,7 +50,8 @@ async fn upgrade(app: &App, args: &UpgradeArgs) -> Result<Exit> {
     let version = payload.version()?;
     let client = app.client()?;
     let (view, group) = (client.status(PATIENCE).await?, coordinator::fetch(&client).await?);
-    let machines = connect(app, args, &client, &view, &group).await?;
+    let ssh = (args.hosts.as_slice(), args.connection.ssh_config.as_deref());
+    let machines = connect(app, &client, ssh, &view.hosts, &group.coordinators).await?;
     let unfit = machines
         .iter()
         .filter_map(|machine| checks::compatibility(machine.name.as_str(), &machine.facts, &payload, false));
@@ -93,76 +84,10 @@ async fn upgrade(app: &App, args: &UpgradeArgs) -> Result<Exit> {
     if console.is_json() {
         console.json(&done)?;
     } else {
-        console.say(format!("Every agent and every coordinator runs {version}."))?;
+        let updates = pages::updates(&client.status(PATIENCE).await?.updates, console.paint);
+        console.say(format!("Every agent and every coordinator runs {version}.\n{updates}"))?;
     }
     Ok(Exit::Ok)
-}
-
-/// Connects to the given and the remembered destinations, and finds every agent and coordinator among them by its id.
-async fn connect(
-    app: &App,
-    args: &UpgradeArgs,
-    client: &Client,
-    view: &PlatformView,
-    group: &GroupView,
-) -> Result<Vec<Machine>> {
-    let path = app.context_path()?;
-    let mut record = Record::load(&path)?;
-    record.use_ssh_config(args.connection.ssh_config.as_deref())?;
-    let id = client.platform_id().await?;
-    let mut machines: Vec<Machine> = Vec::new();
-    let given: Vec<Option<Destination>> = args.hosts.iter().cloned().map(Some).collect();
-    inspect(app, &record, given, &id, &mut machines).await?;
-    let coordinators = group.coordinators.iter().filter_map(|one| one.name.as_ref());
-    let names: BTreeSet<&Name> = view.hosts.iter().map(|host| &host.name).chain(coordinators).collect();
-    let missing = names.into_iter().filter(|name| machines.iter().all(|machine| machine.name != **name));
-    let remembered = missing.filter_map(|name| record.hosts.get(name).cloned()).collect();
-    inspect(app, &record, remembered, &id, &mut machines).await?;
-
-    let has_agent = |id: &HostId| {
-        machines.iter().any(|one| one.facts.agent.as_ref().is_some_and(|agent| agent.host == *id))
-    };
-    let has_node =
-        |id| machines.iter().any(|one| one.facts.coordinator.as_ref().is_some_and(|own| own.node == id));
-    let hosts = view.hosts.iter().filter(|host| !has_agent(&host.id));
-    let hosts = hosts.map(|host| format!("host {} ({})", host.name, clean(&host.address)));
-    let coordinators = group.coordinators.iter().filter(|one| !has_node(one.id));
-    let unknown: Vec<String> =
-        hosts.chain(coordinators.map(|one| format!("coordinator {}", clean(&one.endpoint)))).collect();
-    if !unknown.is_empty() {
-        let message = format!("no SSH destination is known for {}", unknown.join(", "));
-        let hint = "pass the destinations once: `muster upgrade --ssh USER@HOST...`";
-        return Err(Failure::new(Exit::Refused, message).hint(hint).into());
-    }
-    record.hosts.extend(machines.iter().map(|one| (one.name.clone(), one.remote.destination().cloned())));
-    if let Err(error) = record.store(&path) {
-        app.console.note(format!("warning: the SSH destinations are not remembered: {error}"));
-    }
-    machines.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(machines)
-}
-
-async fn inspect(
-    app: &App,
-    record: &Record,
-    destinations: Vec<Option<Destination>>,
-    platform_id: &str,
-    machines: &mut Vec<Machine>,
-) -> Result<()> {
-    let argument = |destination| HostArgument { destination, overrides: Overrides::default() };
-    let hosts: Vec<HostArgument> = destinations.into_iter().map(argument).collect();
-    for (remote, facts) in server::inspect(&hosts, record.ssh_config.as_deref(), &app.console).await? {
-        let agent = facts.agent.as_ref().map(|agent| agent.name.clone());
-        let name = agent.or_else(|| Some(facts.coordinator.as_ref()?.name.clone()));
-        let name = name.filter(|_| facts.platforms().all(|(_, id)| id == platform_id)).ok_or_else(|| {
-            Failure::new(Exit::Refused, format!("{} is not a host of this platform", remote.label()))
-                .hint("`muster host ls` lists the hosts; `muster host add` adds one")
-        })?;
-        if machines.iter().all(|known| known.facts.machine != facts.machine) {
-            machines.push(Machine { name, remote, facts });
-        }
-    }
-    Ok(())
 }
 
 /// What is left to do. Digests tell two builds of one version apart.

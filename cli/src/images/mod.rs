@@ -3,6 +3,7 @@
 pub mod build;
 pub mod docker;
 pub mod lookup;
+pub mod rebuild;
 pub mod recipes;
 mod schedule;
 pub mod transfer;

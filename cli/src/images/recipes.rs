@@ -49,7 +49,7 @@ struct Directory {
 pub static ALL: LazyLock<Vec<Recipe>> =
     LazyLock::new(|| DIRECTORIES.iter().flat_map(Directory::recipes).collect());
 
-/// The backup recipes under the image names of Muster 0.2 and 0.3, which a platform uses until `apply --upgrade-backups`. It
+/// The backup recipes under the image names of Muster 0.2 and 0.3, which a platform uses until `muster update`. It
 /// may still have to build one: for a new service, a major upgrade or a recovery.
 static FORMER: LazyLock<Vec<Recipe>> = LazyLock::new(|| {
     let renamed = DIRECTORIES
@@ -130,6 +130,15 @@ impl Recipe {
             .filter(|line| !line.starts_with(VARIANT_LINE))
             .map(adapted)
             .collect()
+    }
+
+    /// The value of its label `muster.recipe`, which is raised for a change that existing platforms should rebuild for.
+    #[must_use]
+    pub fn revision(&self) -> Option<u32> {
+        self.directory
+            .dockerfile
+            .lines()
+            .find_map(|line| line.strip_prefix("LABEL muster.recipe=")?.parse().ok())
     }
 
     /// Whether only backup containers run its image.

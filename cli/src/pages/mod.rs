@@ -11,6 +11,7 @@ mod platform;
 mod scheduled_drills;
 mod service;
 pub mod setup;
+mod updates;
 
 #[cfg(test)]
 pub(crate) mod sample;
@@ -21,6 +22,7 @@ pub use operations::{operation_name, operation_title, operations};
 pub use plan::{changes, plan};
 pub use platform::{hosts, platform, stale_heading};
 pub use service::{members, service};
+pub use updates::{package_changes, update_table, updates};
 
 use muster_model::view::{HealthWord, PlatformView, ProblemType, ServiceView, labels};
 

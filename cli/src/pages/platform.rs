@@ -43,6 +43,7 @@ pub fn platform(view: &PlatformView, paint: Paint) -> String {
         text.push_str(&format!("\n{}\n", paint.tone(Tone::Strong, "Operations")));
         text.push_str(&indent(&operations(&view.operations, view.at, paint)));
     }
+    text.push_str(&super::updates(&view.updates, paint));
     // The hosts' conditions are already shown above.
     let conditions = || view.hosts.iter().flat_map(|host| &host.conditions);
     let is_shown = |notice: &str| conditions().any(|condition| notice.ends_with(&condition.text));

@@ -36,6 +36,7 @@ pub fn platform() -> PlatformView {
         backup: None,
         drills: Vec::new(),
         problems: Vec::new(),
+        updates: Vec::new(),
         entry_points: Vec::new(),
         stale: None,
         notices: vec!["host h3 is down: 1 more loss stops writes of pg-main".to_owned()],

@@ -63,6 +63,10 @@ pub fn service(view: &PlatformView, one: &ServiceView, paint: Paint) -> String {
         "Endpoints (`muster conn` prints them with passwords)",
         endpoints.collect::<Vec<_>>(),
     );
+    text.push_str(&super::updates(
+        view.updates.iter().filter(|it| it.service.as_ref() == Some(&one.name)),
+        paint,
+    ));
     section(&mut text, paint, "Guarantees", one.promises.iter().map(|promise| clean(promise)));
     let operation = one.operation.and_then(|id| view.operations.iter().find(|operation| operation.id == id));
     if let Some(running) = operation {

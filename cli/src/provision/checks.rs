@@ -166,14 +166,20 @@ fn docker(label: &str, facts: &Facts) -> Option<Problem> {
         ));
     }
     let version = facts.docker.as_ref()?;
-    let (reason, fix) = match version_numbers(version)[..] {
+    let (reason, fix) = unsupported_docker(version)?;
+    Some(Problem::new(label, "engine", format!("Docker {version} {reason}"), fix))
+}
+
+/// Why a version of Docker Engine cannot be used, and the remedy.
+#[must_use]
+pub fn unsupported_docker(version: &str) -> Option<(&'static str, &'static str)> {
+    Some(match version_numbers(version)[..] {
         [..20, ..] => ("is too old", "upgrade to Docker Engine 20.10 or later"),
         [28, 0 | 1, ..] => {
             ("drops traffic from other hosts to containers", "upgrade to Docker Engine 28.2 or later")
         }
         _ => return None,
-    };
-    Some(Problem::new(label, "engine", format!("Docker {version} {reason}"), fix))
+    })
 }
 
 fn duplicate(server: &Server, earlier: &[Server], target: &Target<'_>) -> Option<Problem> {

@@ -1,4 +1,4 @@
-//! Sets up hosts over SSH, or this machine directly: the parts of `platform create`, `host add` and `upgrade --ssh`.
+//! Sets up hosts over SSH, or this machine directly: the parts of `platform create`, `host add`, `upgrade --ssh` and `patch`.
 //!
 //! Every step finds out from the host whether it is still needed, so an interrupted command can be repeated.
 
@@ -11,6 +11,7 @@ pub mod facts;
 pub mod first;
 pub mod install;
 pub mod join;
+pub mod machines;
 pub mod payload;
 pub mod ports;
 pub mod record;

@@ -10,6 +10,7 @@ pub mod image;
 pub mod link;
 pub mod network;
 pub mod observed;
+pub mod packages;
 pub mod plan;
 pub mod predicate;
 pub mod reason;

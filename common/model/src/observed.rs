@@ -8,6 +8,7 @@ pub use encryption::Encryption;
 pub use failure::*;
 pub use impairment::Impairment;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -114,6 +115,12 @@ pub struct HostFacts {
     /// The first 20 digits of the fingerprint of each image that it has; absent if unknown. Only in state format 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fingerprints: Option<Vec<String>>,
+    /// The builds of its images, by those digits of each fingerprint and digest; Muster's own also by name. Only in state format 5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub builds: BTreeMap<String, crate::image::query::Build>,
+    /// Its pending package updates; absent without apt. Only in state format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub packages: Option<crate::packages::HostPackages>,
 }
 
 impl HostFacts {

@@ -237,7 +237,7 @@ pub struct ServiceSpec {
     /// `false` excludes it from the platform's backups; a mapping replaces some of their settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<ServiceBackup>,
-    /// The codes of the corrections that `apply --upgrade-members` accepted. Operators do not write it. Only in state
+    /// The codes of the corrections that `muster update` accepted. Operators do not write it. Only in state
     /// format 4.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[schemars(skip)]

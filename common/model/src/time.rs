@@ -36,6 +36,18 @@ impl Millis {
     pub const fn seconds(seconds: u64) -> Self {
         Self(seconds * 1000)
     }
+
+    /// A span of whole days.
+    #[must_use]
+    pub const fn days(days: u64) -> Self {
+        Self::seconds(days * 86_400)
+    }
+
+    /// The number of whole days.
+    #[must_use]
+    pub const fn in_days(self) -> u64 {
+        self.0 / Self::days(1).0
+    }
 }
 
 /// One that is too long to be counted is the longest.

@@ -3,6 +3,7 @@
 mod backup;
 mod drill_schedule;
 mod failure;
+mod finding;
 mod job;
 mod kept;
 pub mod labels;
@@ -10,6 +11,7 @@ pub mod labels;
 pub use backup::*;
 pub use drill_schedule::*;
 pub use failure::*;
+pub use finding::*;
 pub use job::*;
 pub use kept::*;
 pub use labels::operation_name;
@@ -24,6 +26,7 @@ mod site;
 mod stale;
 mod standby;
 mod top;
+mod update;
 
 pub use major_upgrade::*;
 pub use per_host::*;
@@ -35,6 +38,7 @@ pub use site::*;
 pub use stale::*;
 pub use standby::*;
 pub use top::*;
+pub use update::*;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -165,6 +169,9 @@ pub struct PlatformView {
     /// What is broken.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<ProblemView>,
+    /// The pending updates, the most serious first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub updates: Vec<UpdateView>,
     /// The entry point of each gateway.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub entry_points: Vec<EntryView>,

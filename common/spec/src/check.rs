@@ -224,7 +224,7 @@ pub(crate) fn check_service(
         ));
     }
     if !service.corrections.is_empty() {
-        let help = "remove it, and apply the spec with `--upgrade-members`";
+        let help = "remove it, and run `muster update`";
         found.push(places.diagnostic(&path("corrections"), "unknown field `corrections`", help));
     }
     let retention = service.backup_overrides().and_then(|own| own.retention);

@@ -7,6 +7,7 @@ mod changes;
 mod client;
 mod conn;
 mod coordinators;
+mod doctor;
 mod exec;
 mod host_access;
 mod images;
@@ -30,6 +31,7 @@ mod streams;
 mod top;
 mod traces;
 mod tunnel;
+mod updates;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -296,6 +298,25 @@ impl Control for Controls {
     ) -> Result<Response<pb::Started>, Status> {
         let actor = actor(&request)?;
         self.update_to_image(actor, request.into_inner()).await
+    }
+
+    async fn take_updates(
+        &self,
+        request: Request<pb::TakeUpdatesRequest>,
+    ) -> Result<Response<pb::View>, Status> {
+        Ok(view(&Box::pin(self.update_services(actor(&request)?, request.into_inner())).await?))
+    }
+
+    async fn own_images(&self, request: Request<pb::OwnImagesRequest>) -> Result<Response<pb::View>, Status> {
+        Ok(view(&self.list_own_images(&request.get_ref().service).await?))
+    }
+
+    async fn doctor(&self, _: Request<pb::DoctorRequest>) -> Result<Response<pb::View>, Status> {
+        Ok(view(&self.findings().await?))
+    }
+
+    async fn bundle(&self, _: Request<pb::DoctorRequest>) -> Result<Response<pb::View>, Status> {
+        Ok(view(&self.bundle_documents().await?))
     }
 
     async fn deploy(&self, request: Request<pb::DeployRequest>) -> Result<Response<pb::Changed>, Status> {

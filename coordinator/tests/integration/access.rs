@@ -68,12 +68,12 @@ fn expected(method: &str) -> Vec<Role> {
         (
             "muster.control.v1.Control",
             "Plan" | "Events" | "Explain" | "WhatIf" | "Secrets" | "Coordinators" | "Ca" | "Images" | "Net"
-            | "PlanImages" | "Registries" | "Top",
+            | "PlanImages" | "Registries" | "Top" | "Doctor",
         ) => vec![Viewer, Operator, Admin],
         (
             "muster.control.v1.Control",
             "Exec" | "SetScheduling" | "SteerOperation" | "Conn" | "UpdateImage" | "KeptData" | "Tunnel"
-            | "RequestBackup" | "Run" | "TestNotify" | "ReadData" | "DismissData",
+            | "RequestBackup" | "Run" | "TestNotify" | "ReadData" | "DismissData" | "OwnImages",
         ) => vec![Operator, Admin],
         (
             "muster.control.v1.Control",
@@ -81,7 +81,8 @@ fn expected(method: &str) -> Vec<Role> {
             | "CreateToken" | "IssueOperator" | "Operators" | "Revoke" | "RemoveCoordinator" | "RotateCa"
             | "SaveSnapshot" | "SettleHost" | "Audit" | "ReleaseBrake" | "LiveSpec" | "AdoptService"
             | "ApplyPinned" | "ReportApply" | "SetSecret" | "RemoveSecret" | "ReadSecret" | "ImportPlatform"
-            | "RegistryLogin" | "PlanUpgrade" | "UpgradeService" | "RegistryLogout",
+            | "RegistryLogin" | "PlanUpgrade" | "UpgradeService" | "RegistryLogout" | "TakeUpdates"
+            | "Bundle",
         ) => {
             vec![Admin]
         }

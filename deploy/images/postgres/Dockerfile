@@ -89,3 +89,4 @@ ARG POSTGRES
 ENV PATH=/opt/patroni/bin:/usr/lib/postgresql/${POSTGRES}/bin:/usr/local/bin:/usr/sbin:/usr/bin:/bin HOME=/tmp LANG=C.UTF-8
 USER 5432:5432
 ENTRYPOINT ["/usr/bin/tini", "--"]
+LABEL muster.recipe=1

@@ -17,3 +17,4 @@ FROM scratch
 COPY --from=build / /
 ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/bin HOME=/tmp LANG=C.UTF-8
 USER 10001:10001
+LABEL muster.recipe=1

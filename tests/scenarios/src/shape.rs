@@ -61,6 +61,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("fence-old-agent", "its hosts run different versions"),
     ("upgrade-ssh", "it runs this version"),
     ("upgrade-release", "a host has failed, and its repository is gone"),
+    ("upgrade-updates", "it has no quorum, and its repository is gone"),
     ("tour", "its ACME server is gone"),
     ("tutorial-deploys", "its ACME server is gone"),
     ("tutorial", "its ACME server and its repository are gone"),

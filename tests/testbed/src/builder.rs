@@ -42,6 +42,15 @@ impl Builder {
         &self.environment
     }
 
+    /// The mirrors, for `images.build_args`.
+    pub fn build_args(&self) -> serde_json::Value {
+        self.environment
+            .iter()
+            .filter(|(name, value)| !name.starts_with("DOCKER_") && !value.is_empty())
+            .cloned()
+            .collect()
+    }
+
     /// The ID of a test image in this engine, for a `FROM` line. Unlike a name, an ID is never pulled.
     pub fn image_id(&self, config: &Config, name: &str) -> Result<String> {
         archives(config, &[name])?;

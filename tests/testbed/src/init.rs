@@ -98,6 +98,12 @@ fn mount_all(config: &Config, disk: &Disk, flavor: Flavor) -> Result<()> {
         mount_bind(disk.dir.join(name), target).with_context(|| format!("binding {target}"))?;
     }
     crate::own_disks::mount(disk)?;
+    // The machine's pending updates are not the host's, and apt must find nothing to install into the shared /usr.
+    if Path::new("/var/lib/apt/lists").is_dir() {
+        fresh_tmpfs("/var/lib/apt/lists", 0o755)?;
+        fs::create_dir("/var/lib/apt/lists/partial")?;
+        fresh_tmpfs("/etc/apt", 0o755)?;
+    }
     offer_engine(config, flavor)?;
     // A mount and not a link, because users other than root may be unable to reach the build directory.
     for tool in SYSTEMD_TOOLS {

@@ -242,6 +242,7 @@ fn describe(image: ImageInspect) -> LocalImage {
     let created = image.created.and_then(|text| time::OffsetDateTime::parse(&text, format).ok());
     LocalImage {
         fingerprint: content.fingerprint(),
+        recipe: content.labels.get("muster.recipe").and_then(|text| text.parse().ok()),
         architecture: content.architecture,
         created: created.map_or(0, time::OffsetDateTime::unix_timestamp),
         digests: Vec::new(),

@@ -12,6 +12,7 @@ mod docker_layers;
 pub mod docker_leftovers;
 mod docker_logs;
 pub mod docker_networks;
+mod docker_packages;
 mod docker_program;
 mod docker_resolvers;
 mod docker_trial;

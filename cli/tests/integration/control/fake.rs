@@ -631,6 +631,22 @@ impl Control for Fake {
         Err(Status::unimplemented("as a coordinator before 0.4.0"))
     }
 
+    async fn take_updates(&self, _: Request<muster_proto::control::TakeUpdatesRequest>) -> Answer<View> {
+        Err(Status::unimplemented("as a coordinator before 0.4.0"))
+    }
+
+    async fn own_images(&self, _: Request<muster_proto::control::OwnImagesRequest>) -> Answer<View> {
+        Err(Status::unimplemented("as a coordinator before 0.4.0"))
+    }
+
+    async fn doctor(&self, _: Request<muster_proto::control::DoctorRequest>) -> Answer<View> {
+        Err(Status::unimplemented("as a coordinator before 0.4.0"))
+    }
+
+    async fn bundle(&self, _: Request<muster_proto::control::DoctorRequest>) -> Answer<View> {
+        Err(Status::unimplemented("as a coordinator before 0.4.0"))
+    }
+
     async fn recall_data(&self, _: Request<muster_proto::control::KeptRequest>) -> Answer<Started> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }

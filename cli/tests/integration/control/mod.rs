@@ -75,6 +75,7 @@ fn status(at: u64, word: HealthWord, operations: Vec<OperationView>) -> Platform
         backup: None,
         drills: Vec::new(),
         problems: Vec::new(),
+        updates: Vec::new(),
         entry_points: Vec::new(),
         stale: None,
         notices: Vec::new(),

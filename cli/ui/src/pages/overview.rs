@@ -1,9 +1,9 @@
 //! The overview: what is broken, and what runs where.
 
 use maud::{Markup, html};
-use muster_model::view::{Handling, HealthWord, ProblemView, WhatIfView};
+use muster_model::view::{Handling, HealthWord, ProblemView, UpdateView, WhatIfView};
 
-use super::parts::{bullets, empty, figure, list, loaded, prose, search};
+use super::parts::{bullets, empty, figure, list, loaded, prose, search, table};
 use super::{Page, hosts, matrix, operations, problems};
 
 pub async fn render(page: &Page<'_>, selected: &str) -> Markup {
@@ -28,8 +28,23 @@ pub async fn render(page: &Page<'_>, selected: &str) -> Markup {
             @else if services.is_empty() { (empty("No service matches the filter.")) }
             @else { (matrix::render(page, &services, selected, loss.as_ref().and_then(|it| it.get()))) }
         }
+        @if !view.updates.is_empty() {
+            section #updates {
+                header { h2 { "Pending updates" } span.muted { (prose("Take them with `muster update`.")) } }
+                (table(["Update", "Severity", "Cost", "Reason"], view.updates.iter().map(update_row)))
+            }
+        }
         @if !view.notices.is_empty() { section #notices { h2 { "Notices" } (bullets(&view.notices)) } }
     }
+}
+
+fn update_row(update: &UpdateView) -> [Markup; 4] {
+    [
+        html! { code { (update.name()) } },
+        html! { (update.severity.label()) },
+        html! { (update.terms()) },
+        prose(&update.reason),
+    ]
 }
 
 fn headline(page: &Page<'_>, roots: &[&ProblemView]) -> String {

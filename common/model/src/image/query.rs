@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::pin::{Content, ImageProblem, RegistryLogin};
 use crate::ids::{MemberId, Name};
-use crate::time::Timestamp;
+use crate::time::{Millis, Timestamp};
 
 /// A request to an agent. Each variant names the type of its response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +38,18 @@ pub enum ImageQuery {
         tag: String,
         /// Credentials for that registry.
         login: Option<RegistryLogin>,
+    },
+    /// The Debian packages in an image: [`crate::packages::Packages`].
+    Packages {
+        /// The image's fingerprint or digest.
+        id: String,
+    },
+    /// Moves a name to an image: `()`.
+    Tag {
+        /// The image's fingerprint or digest.
+        id: String,
+        /// `name:tag`.
+        name: String,
     },
     /// Saves an image to an archive, for another host: [`Exported`].
     Export {
@@ -79,6 +91,38 @@ pub struct LocalImage {
     /// Its `VOLUME` paths; empty for agents before 0.4.0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
+    /// See [`Build::recipe`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipe: Option<u32>,
+}
+
+impl LocalImage {
+    /// When and from what it was built.
+    #[must_use]
+    pub fn build(&self) -> Build {
+        Build {
+            at: Timestamp(u64::try_from(self.created).unwrap_or(0).saturating_mul(1_000)),
+            recipe: self.recipe,
+        }
+    }
+}
+
+/// When and from what an image was built.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+pub struct Build {
+    /// When the image was built.
+    pub at: Timestamp,
+    /// The revision of Muster's Dockerfile, from the label `muster.recipe`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipe: Option<u32>,
+}
+
+impl Build {
+    /// Whether it is due for a rebuild. Debian has a point release about every two months.
+    #[must_use]
+    pub fn is_old(&self, now: Timestamp) -> bool {
+        now.since(self.at) > Millis::days(60)
+    }
 }
 
 /// What a name stands for on a host.

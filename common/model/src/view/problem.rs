@@ -79,6 +79,10 @@ pub enum ProblemType {
     ImageAtRisk,
     /// A receiver of notifications does not accept them.
     ReceiverFailing,
+    /// An update against data loss or a vulnerability is pending.
+    UpdatePending,
+    /// An image is old, or a host's security updates have been pending for a week.
+    PatchDue,
     /// A type that only a newer version knows.
     #[serde(other)]
     Other,

@@ -40,12 +40,17 @@ impl Survey {
 
     /// The `VOLUME` paths of this content, if a host has it.
     #[must_use]
-    pub fn volumes(&self, content: &Content) -> Option<&[String]> {
-        let id = content.id()?;
-        let copies =
-            self.images().filter(|image| image.fingerprint == id || image.digests.iter().any(|it| it == id));
+    pub fn volumes<'a>(&'a self, content: &'a Content) -> Option<&'a [String]> {
         // An older agent reports none.
-        copies.map(|image| image.volumes.as_slice()).max_by_key(|paths| paths.len())
+        self.holders(content).map(|(_, image)| image.volumes.as_slice()).max_by_key(|paths| paths.len())
+    }
+
+    /// The hosts that have this content.
+    pub fn holders<'a>(&'a self, content: &'a Content) -> impl Iterator<Item = (&'a HostId, &'a LocalImage)> {
+        let is_it = |image: &&LocalImage| {
+            image.digests.iter().chain([&image.fingerprint]).any(|id| Some(id.as_str()) == content.id())
+        };
+        self.0.iter().filter_map(move |(host, inventory)| Some((host, inventory.images.iter().find(is_it)?)))
     }
 
     /// Whether a host is known to have content.

@@ -87,6 +87,7 @@ fn survey(state: &State, image: &str, hosts: &[(Option<char>, Option<char>)]) ->
             created: 0,
             digests: Vec::new(),
             volumes: Vec::new(),
+            recipe: None,
         };
         let container = |digit| MemberImage { image: image.to_owned(), fingerprint: id(digit) };
         let inventory = Inventory {
@@ -157,6 +158,21 @@ fn new_content_under_a_tag_is_one_revision_that_can_be_rolled_back() {
     world.run_for(Millis::seconds(60));
     assert_eq!((world.restarts.len() - before, contents(&world)), (6, vec![pulled('a'); 3]));
     assert_eq!(world.state.services[&name("web")].revision, Revision(3));
+}
+
+#[test]
+fn pinning_the_first_content_again_spares_the_members_that_still_run_it() {
+    let mut world = running_web(3);
+    world.must(CommandKind::RaiseFormat { to: crate::state::format::FORMAT_5 });
+    pin_all(&mut world, &pulled('a'));
+    world.restarts.clear();
+    world.must(apply_pinned(web(), "web", APP, pulled('b')));
+    world.run_until("one has it", |state| {
+        state.members.values().any(|it| it.seen().is_some_and(|seen| seen.revision == Revision(2)))
+    });
+    world.must(apply_pinned(web(), "web", APP, pulled('a')));
+    world.run_for(Millis::seconds(60));
+    assert_eq!((world.restarts.len(), contents(&world)), (2, vec![pulled('a'); 3]));
 }
 
 #[test]

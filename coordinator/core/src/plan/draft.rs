@@ -260,6 +260,12 @@ impl Draft<'_> {
         })
     }
 
+    /// What the member would run with all corrections.
+    #[must_use]
+    pub fn corrected(&self) -> Option<Rendered> {
+        Some(self.current(self.source)?.0)
+    }
+
     /// `current` without the corrections that the member lacks and its owner has not accepted. Absent if there are none, if the
     /// member needs a new container anyway, or if withholding them would hide a change of the spec.
     fn uncorrected(&self, current: &Rendered) -> Option<Rendered> {

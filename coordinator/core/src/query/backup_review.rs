@@ -39,7 +39,6 @@ pub(super) fn review(
 ) {
     coverage(spec, view);
     view.warnings.extend(spec.services.keys().filter_map(|name| existing_backups(state, spec, name)));
-    view.warnings.extend(outdated_images(spec));
     if state.format < FORMAT_5 && Generation::of(spec) == Some(Generation::Current) {
         let message = "this version's backup images require that all coordinators run this version";
         view.refusals.push(places.diagnostic("backup", message, "run `muster upgrade` first"));
@@ -72,25 +71,6 @@ fn existing_backups(state: &State, spec: &PlatformSpec, name: &Name) -> Option<S
     Some(format!(
         "{name} will start empty, but the repository has backups of an earlier `{name}` (`muster backup ls {name}`), which are \
          kept; to get that data back, run `muster restore {name} --lineage {newest}` before or after this apply"
-    ))
-}
-
-/// The advice for a platform that has the backup images of an earlier version, if they have a disadvantage for it.
-pub(super) fn outdated_images(spec: &PlatformSpec) -> Option<String> {
-    let archives_wal = |it: &ServiceSpec| it.is_backed_up() && method(it) == Some(Method::Postgres);
-    let images = match Generation::of(spec)? {
-        Generation::First => "0.2, which cannot restore every backup",
-        Generation::Second if spec.services.values().any(ServiceSpec::is_deployable) => {
-            "0.3, which do not save deployed images"
-        }
-        Generation::Second if spec.services.values().any(archives_wal) => {
-            "0.3, with which WAL archiving pauses PostgreSQL's commits every minute"
-        }
-        Generation::Second | Generation::Current => return None,
-    };
-    Some(format!(
-        "the backup containers run the images of Muster {images}; update them with \
-         `muster apply FILE --upgrade-backups`, which restarts no other container"
     ))
 }
 
@@ -137,11 +117,9 @@ fn without_stop(name: &Name, service: &ServiceSpec, platform: &PlatformSpec) -> 
             .ok()
     });
     match upgraded.and_then(|it| it.spec.backup) {
-        Some(ServiceBackup::Enabled(false)) => {
-            "with `--upgrade-catalog`, it is neither stopped nor backed up"
-        }
+        Some(ServiceBackup::Enabled(false)) => "after `muster update`, it is neither stopped nor backed up",
         Some(ServiceBackup::Custom(own)) if own.live => {
-            "with `--upgrade-catalog`, its volumes are copied while it runs"
+            "after `muster update`, its volumes are copied while it runs"
         }
         _ => "`backup: { live: true }` copies its volumes while it runs",
     }

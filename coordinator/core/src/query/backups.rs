@@ -238,6 +238,5 @@ pub fn notices(state: &State, now: Timestamp) -> Vec<String> {
         let warnings = backups::warnings(state, saved.chain(verified));
         notices.extend(warnings.iter().map(|text| format!("backups of {name}: {text}")));
     }
-    notices.extend(state.spec().and_then(|spec| super::backup_review::outdated_images(spec)));
     notices
 }

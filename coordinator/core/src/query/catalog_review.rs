@@ -13,7 +13,6 @@ use crate::state::State;
 
 const CATALOG: Topic = ("catalog", "Catalog");
 const NOT_RUN: Topic = ("not-run", "Programs that were not run when their manifests were tested");
-const NEWER: Topic = ("newer-manifests", "Newer built-in manifests; take them with --upgrade-catalog");
 
 /// A service's fields as a plan compares and shows them. For a catalog service, these are what the operator wrote, what
 /// the manifest made of it, and what it reads of other services; never the manifest's text.
@@ -101,18 +100,8 @@ pub(super) fn review(state: &State, spec: &PlatformSpec, places: &Places, view: 
 
 fn manifest(name: &Name, service: &ServiceSpec, view: &mut PlanView) {
     let Some(Ok(entry)) = library::pinned(service) else { return };
-    let (kind, version) = (&entry.manifest.name, entry.manifest.version);
+    let kind = &entry.manifest.name;
     if let Some(note) = entry.manifest.not_run() {
         view.note(NOT_RUN, format!("{name}: {kind} was not run. {}", note.trim_end()).trim_end().to_owned());
-    }
-    let built_in = library::built_in(kind.as_str()).and_then(Result::ok).filter(|_| entry.origin.is_none());
-    if let Some(new) = built_in.filter(|new| new.digest != entry.digest && new.manifest.version >= version) {
-        let line = format!(
-            "{name}: uses {kind} version {version} ({}); built in is version {} ({})",
-            program::short(&entry.digest),
-            new.manifest.version,
-            program::short(&new.digest)
-        );
-        view.note(NEWER, line);
     }
 }

@@ -83,13 +83,12 @@ pub fn plan(
     super::entry::review(&after, places, &mut view);
     view.warnings.extend(super::standby::warnings(&after, now));
     backup_review::review(state, (spec, places), coordinators, &mut view);
-    view.warnings.extend(super::advisories::plan_warnings(&after));
     drill_review::review((state, &after), (spec, places), now, &mut view);
     view.warnings.extend(super::connection::plan_warnings(state, spec));
     view.warnings.extend(muster_spec::unexpanded_variables(&catalog_review::as_written(spec)));
     catalog_review::review(state, spec, places, &mut view);
-    super::engine_review::review((state, &after), spec, |other| trial(state, other, now), &mut view);
-    super::corrections::offer((state, &after), spec, |other| trial(state, other, now), &mut view);
+    super::engine_review::review(state, spec, &mut view);
+    super::updates::review(&after, &mut view);
     view
 }
 

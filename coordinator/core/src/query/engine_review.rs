@@ -1,24 +1,21 @@
-//! Engine versions and `defaults` in plans and in status.
+//! Engine versions in plans and in status.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::{PlanView, Topic};
 use muster_spec::Places;
 
-use super::engine_pins::{newer_defaults, versions_of};
+use super::engine_pins::versions_of;
 use crate::facts::kind_of;
 use crate::kind::Problem;
-use crate::kind::defaults::{self, Defaults};
 use crate::kind::engine_version::{self, Engine};
 use crate::kind::settings::Fields;
 use crate::kind::versions::VERSION;
-use crate::state::{Member, SERVED_IMAGE, Service, State};
+use crate::state::{SERVED_IMAGE, Service, State};
 
 const VERSIONS: Topic = ("versions", "Versions of new services");
-const NEWER_DEFAULTS: Topic = ("newer-defaults", "Fixes that existing services get with `defaults: 2`");
 const PREVIEW: &str = "its packages come from Debian testing, which has no timely security updates";
 
 /// The engine's name and what the service runs of it.
@@ -31,11 +28,6 @@ fn is_preview(engine: &Engine) -> bool {
     engine.is_ours && engine.version.is_some_and(|version| version.preview)
 }
 
-fn has_older_defaults(spec: &ServiceSpec) -> bool {
-    Defaults::read(&mut Fields::new(&spec.settings)) < Defaults::NEWEST
-        && newer_defaults(spec).is_some_and(|changes| !changes.is_empty())
-}
-
 /// The release series of a service's engine, if its spec tells it.
 pub(super) fn version(spec: &ServiceSpec) -> Option<String> {
     Some(engine(spec)?.1.version?.name.to_owned())
@@ -44,21 +36,11 @@ pub(super) fn version(spec: &ServiceSpec) -> Option<String> {
 /// Lines for a service's status page.
 pub(super) fn details(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     let preview = engine(spec).filter(|(_, engine)| is_preview(engine));
-    let preview = preview.map(|_| format!("this version is a preview: {PREVIEW}"));
-    let older = has_older_defaults(spec).then(|| {
-        "it has the defaults of Muster 0.1; `muster plan` lists what `defaults: 2` fixes".to_owned()
-    });
-    preview.into_iter().chain(older)
+    preview.map(|_| format!("this version is a preview: {PREVIEW}")).into_iter()
 }
 
-/// Adds the versions of new services, and the offers for older ones. `after` is the state with `spec` applied, and
-/// `trial` computes that state for another spec.
-pub(super) fn review(
-    (state, after): (&State, &State),
-    spec: &PlatformSpec,
-    trial: impl FnOnce(&Arc<PlatformSpec>) -> State,
-    view: &mut PlanView,
-) {
+/// Adds the versions of new services.
+pub(super) fn review(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
     for (name, service) in &spec.services {
         let Some((product, engine)) = engine(service) else { continue };
         let title = engine.version.map_or_else(|| product.to_owned(), |it| format!("{product} {}", it.name));
@@ -74,59 +56,6 @@ pub(super) fn review(
         if !state.services.contains_key(name) {
             view.note(VERSIONS, format!("{name}: {title}{remark}"));
         }
-    }
-    if state.pins_images() {
-        offer((state, after), spec, trial, view);
-    }
-}
-
-fn offer(
-    (state, after): (&State, &State),
-    spec: &PlatformSpec,
-    trial: impl FnOnce(&Arc<PlatformSpec>) -> State,
-    view: &mut PlanView,
-) {
-    let is_older = |(name, service): &(&Name, &ServiceSpec)| {
-        state.services.contains_key(*name) && has_older_defaults(service)
-    };
-    let older: Vec<(&Name, &ServiceSpec)> = spec.services.iter().filter(is_older).collect();
-    if older.is_empty() {
-        return;
-    }
-    let mut newer = spec.clone();
-    for (name, _) in &older {
-        if let Some(service) = newer.services.get_mut(*name) {
-            service.settings.insert(defaults::KEY.to_owned(), Defaults::NEWEST.number().into());
-        }
-    }
-    let taken = trial(&Arc::new(newer));
-    for (name, service) in older {
-        let place = match spec.companions.get(name).filter(|owner| *owner != name) {
-            Some(owner) => format!(" (set it through `{owner}`)"),
-            None => String::new(),
-        };
-        view.note(NEWER_DEFAULTS, format!("{name}{place}: `defaults: 2` {}", cost(after, &taken, name)));
-        for change in newer_defaults(service).unwrap_or_default() {
-            view.note(NEWER_DEFAULTS, format!("{name}: * {change}"));
-        }
-    }
-}
-
-/// Which members of a service and its children get other containers in `taken` than in `after`.
-pub(super) fn cost(after: &State, taken: &State, name: &Name) -> String {
-    let container = |member: &Member| {
-        member.pending.as_ref().or(member.rendering.as_ref()).map(|it| it.container_hash.clone())
-    };
-    let restarted = after.members.iter().filter(|(id, member)| {
-        after.root(&member.slot.service) == name
-            && taken.members.get(id).and_then(container) != container(member)
-    });
-    let services: BTreeSet<&str> = restarted.map(|(_, member)| member.slot.service.as_str()).collect();
-    let list = services.iter().copied().collect::<Vec<_>>().join(", ");
-    match (services.is_empty(), services.contains(name.as_str()) && after.members_of(name).len() == 1) {
-        (true, _) => "restarts no member".to_owned(),
-        (_, true) => format!("restarts {list}, which interrupts the service"),
-        _ => format!("restarts the members of {list}, one at a time"),
     }
 }
 

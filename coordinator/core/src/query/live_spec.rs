@@ -13,10 +13,13 @@ use crate::state::State;
 #[must_use]
 pub fn view(state: &State) -> Option<SpecView> {
     let platform = state.platform.as_ref()?;
-    let live = &*platform.spec;
+    Some(of(state, &platform.yaml, &platform.spec))
+}
+
+/// The same for a spec that has developed from this file.
+pub(super) fn of(state: &State, yaml: &str, live: &PlatformSpec) -> SpecView {
     // What Muster adds to a file is the same in both, so their difference is what commands have changed.
-    let (written, applied) =
-        (spec_file::parse_written(&platform.yaml, live), spec_file::parse_applied(&platform.yaml, live));
+    let (written, applied) = (spec_file::parse_written(yaml, live), spec_file::parse_applied(yaml, live));
     let (mut services, mut drift) = (Map::new(), Vec::new());
     let presence = |mark: &str, name: &Name| ChangeView {
         mark: mark.to_owned(),
@@ -51,7 +54,7 @@ pub fn view(state: &State) -> Option<SpecView> {
     document["services"] = services.into();
     let apps = live.services.iter().filter(|(_, app)| app.is_deployable());
     let deployed = apps.filter_map(|(name, app)| Some((name.clone(), app.image()?.to_owned()))).collect();
-    Some(SpecView { applied: platform.yaml.to_string(), live: document, drift, deployed })
+    SpecView { applied: yaml.to_owned(), live: document, drift, deployed }
 }
 
 fn service(live: &ServiceSpec, in_file: Option<(&ServiceSpec, &ServiceSpec)>) -> Map<String, Value> {

@@ -1,14 +1,13 @@
 //! Read-only results for operators: views, plans, explanations and predictions.
 
-mod advisories;
 pub mod app_review;
 mod backup_review;
 pub mod backups;
+pub mod bundle;
 mod catalog_review;
 pub mod certificates;
 pub mod claims;
 pub mod connection;
-mod corrections;
 mod creating;
 mod data_review;
 pub mod detail;
@@ -31,10 +30,12 @@ pub mod major_upgrade;
 pub mod metrics;
 pub mod notifications;
 mod outage;
+pub mod patching;
 mod phases;
 pub mod platform_export;
 pub mod problems;
 mod reachability;
+pub mod readiness;
 mod reason;
 pub mod refusals;
 pub mod restore;
@@ -48,6 +49,7 @@ pub mod spec_file;
 mod standby;
 pub mod traces;
 pub mod tunnel;
+pub mod updates;
 mod upgrade_gate;
 pub mod view;
 mod warnings;

@@ -130,7 +130,7 @@ fn ready_backends(state: &State, upstream: &Upstream) -> usize {
 /// Disabled routes, certificates that need attention, and members that do not load their configuration.
 #[must_use]
 pub fn notices(state: &State, now: Timestamp) -> Vec<String> {
-    let mut notices = state.spec().map(|platform| cookie_filter::notices(platform)).unwrap_or_default();
+    let mut notices = Vec::new();
     for (gateway, row) in secrets::gateways(state) {
         let all = routing::of(state, gateway, &row.spec).routes;
         for route in all.iter().filter(|route| route.unusable_secret.is_some()) {

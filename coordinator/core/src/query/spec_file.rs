@@ -12,7 +12,8 @@ use muster_spec::{MISTAKES_MAX, Parsed, Places};
 use serde_json::Value;
 
 use super::engine_pins::Pins;
-use super::{corrections, phases, wiring};
+use super::updates::{corrections, settings};
+use super::{phases, wiring};
 use crate::kind::{Problem, engine_version};
 use crate::kinds;
 use crate::kinds::catalog::library::{self, Library};
@@ -85,7 +86,11 @@ pub(super) fn parse_written(yaml: &str, present: &PlatformSpec) -> Option<Platfo
     Some(muster_spec::parse_with_kinds(yaml, &|name, kind| schema_of(&library, name, kind)).ok()?.spec)
 }
 
-fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<Parsed, Vec<Diagnostic>> {
+pub(super) fn read(
+    yaml: &str,
+    mut library: Library<'_>,
+    options: &Options<'_>,
+) -> Result<Parsed, Vec<Diagnostic>> {
     let mut parsed = muster_spec::parse_with_kinds(yaml, &|name, kind| schema_of(&library, name, kind))?;
     let found = library.restrict(&parsed.spec.catalog, &parsed.places, options.read_only);
     if !found.is_empty() {
@@ -120,8 +125,7 @@ fn read(yaml: &str, mut library: Library<'_>, options: &Options<'_>) -> Result<P
         return Err(vec![expanded.places.diagnostic(&path, message, "run `muster upgrade` first")]);
     }
     if !options.before_format_5 {
-        corrections::complete_standbys(&mut expanded.spec, options.present, upgrade_members);
-        corrections::complete_gateways(&mut expanded.spec, options.present, upgrade_members);
+        settings::complete(&mut expanded.spec, options.present.filter(|_| !upgrade_members));
     } else if let Some((name, (field, what))) =
         expanded.spec.services.iter().find_map(|(name, it)| Some((name, field_of_format_5(it)?)))
     {
@@ -238,7 +242,7 @@ pub fn with_setting(
             }
         }
     }
-    corrections::complete_standbys(&mut spec, Some(present), false);
+    settings::complete(&mut spec, Some(present));
     corrections::complete(&mut spec, Some(present), false);
     Ok(Parsed { spec, places })
 }

@@ -55,6 +55,7 @@ pub fn platform(state: &State, local: &Local) -> Option<PlatformView> {
         drills: super::drill_schedules::views(state, local.now),
         notices: notices(state, local),
         problems: Vec::new(),
+        updates: super::updates::pending(state),
         entry_points: super::entry::views(state),
         stale: None,
     })
@@ -454,7 +455,11 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
     notices.extend(super::backups::notices(state, local.now));
     notices.extend(super::drill_schedules::notices(state, local.now));
     notices.extend(super::notifications::notices(state));
-    notices.extend(super::advisories::notices(state));
+    notices.extend(
+        super::patching::problems(state, local.now)
+            .iter()
+            .map(|it| format!("{}; run `{}`", it.summary, it.command)),
+    );
     notices.extend(super::encryption::notices(state));
     notices.extend(crate::plan::telemetry::bridge::notices(state));
     let missing = needed_secrets(state);

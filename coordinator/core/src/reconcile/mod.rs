@@ -34,11 +34,12 @@ pub use operations::operate::woken;
 pub use operations::procedure::step_of;
 pub use operations::replace::refusal as replace_refusal;
 pub use operations::rollback::{rollback_of, rollback_refusal};
-pub use operations::rollout::held_updates;
+pub use operations::rollout::{held_updates, turn_of};
 #[cfg(test)]
 pub use operations::step::Turn;
 pub use operations::step::since_led;
 pub use operations::stop::refusal as request_refusal;
+pub use operations::surge::starts_first;
 pub use operations::swap::capacity::{check as swap_capacity, place as swap_placement};
 pub use operations::swap::recalled_spec;
 pub use operations::swap::stop::unreachable as unreachable_hosts;

@@ -178,6 +178,8 @@ fn host_row(host: &Host) -> Host {
         images: Vec::new(),
         quarantine: Vec::new(),
         unmounted: Vec::new(),
+        builds: BTreeMap::new(),
+        packages: None,
         disk_free_percent: 0,
         ..(*host.facts).clone()
     };

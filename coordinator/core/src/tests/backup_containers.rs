@@ -299,7 +299,7 @@ fn keeps_its_images_until_upgraded(image: Option<&str>, tags: [&str; 2]) {
     });
     let id = world.start_restore("wiki", None);
     assert_eq!(world.await_end(id), OperationState::Done);
-    let advises = |plan: &PlanView| plan.warnings.iter().any(|it| it.contains("--upgrade-backups"));
+    let advises = |plan: &PlanView| format!("{:?}", plan.sections).contains("muster-backup/backup-images");
     let plan = plan_of(&world, &spec(&world, REPOSITORY, &services));
     assert!(plan.changes.is_empty() && advises(&plan), "{plan:?}");
 
@@ -317,7 +317,7 @@ fn keeps_its_images_until_upgraded(image: Option<&str>, tags: [&str; 2]) {
         "an earlier coordinator would use its own images"
     );
     world.state.format = format;
-    world.apply_spec(&upgraded);
+    world.take_update("muster-backup/backup-images");
     world.run_until("the new images", |state| {
         let mut pending = state.members.values().filter(|member| member.pending.is_some());
         assert!(pending.all(|it| crate::kinds::backup::is_backup(&state.services[&it.slot.service].spec)));

@@ -145,7 +145,7 @@ fn a_plan_offers_the_corrections_until_they_are_accepted() {
     let mut world = released();
     let plan = apply(&mut world, "", false);
     assert_eq!(plan.changes, []);
-    assert_eq!(offer(&plan)[0], "shop: `--upgrade-members` restarts the members of shop, one at a time");
+    assert!(offer(&plan)[0].starts_with("shop/mariadb-supervisor (normal, rolling restart)"));
 
     let plan = apply(&mut world, "", true);
     let changes: Vec<_> = plan.changes.iter().map(|it| (it.mark.as_str(), it.what.as_str())).collect();
@@ -157,6 +157,20 @@ fn a_plan_offers_the_corrections_until_they_are_accepted() {
         let plan = apply(&mut world, "", upgrade_members);
         assert_eq!((plan.changes.len(), offer(&plan).len()), (0, 0));
     }
+}
+
+#[test]
+fn a_reload_is_taken_alone_and_a_restart_is_listed_until_the_last_member_has_it() {
+    let mut world = released();
+    assert!(world.pending_updates().contains("shop/mariadb-donor-tls (reload)"));
+    world.take_update("shop/mariadb-donor-tls");
+    world.run_for(Millis::seconds(30));
+    assert!(world.restarts.is_empty() && !world.pending_updates().contains("donor"));
+    world.take_update("shop/mariadb-supervisor");
+    world.run_until("one is updated", |state| corrected(state).contains(&true));
+    assert!(world.pending_updates().contains("supervisor"));
+    world.run_until("all are", |state| corrected(state) == [true; 3]);
+    assert_eq!(world.pending_updates(), "");
 }
 
 #[test]

@@ -103,10 +103,7 @@ fn a_service_of_0_1_is_unchanged_until_it_takes_the_offer() {
     let plan = apply(&mut world, "pg-main: { kind: postgres, mode: ha }");
     assert_eq!((&plan.changes, stored(&world, "pg-main")), (&Vec::new(), json!([null, null])));
     let offer = section(&plan, "newer-defaults");
-    assert!(
-        offer[0].starts_with("pg-main: `defaults: 2` restarts the members of pg-main") && offer.len() > 1,
-        "{offer:?}"
-    );
+    assert!(offer[0].starts_with("pg-main/defaults-2 (normal, rolling restart, irreversible)"), "{offer:?}");
 
     let plan = apply(&mut world, "pg-main: { kind: postgres, mode: ha, defaults: 2 }");
     assert_eq!((plan.changes.len(), section(&plan, "newer-defaults")), (1, Vec::new()));

@@ -58,7 +58,7 @@ fn an_existing_gateway_opens_ipv6_only_on_request_and_without_a_restart() {
     apply_edge(&mut world, json!({}), true);
     world.restarts.clear();
     let plan = apply_edge(&mut world, json!({}), false);
-    assert!(!is_open(&world) && plan.contains("`ipv6: true`") && plan.contains("no AAAA record"), "{plan}");
+    assert!(!is_open(&world) && plan.contains("gateway-ipv6") && plan.contains("no AAAA record"), "{plan}");
     let plan = apply_edge(&mut world, json!({ "ipv6": true }), false);
     assert!(is_open(&world) && world.restarts.is_empty() && plan.contains("AAAA 2001:db8::1, "), "{plan}");
 }

@@ -18,7 +18,7 @@ use crate::query::problems;
 use crate::query::view::{self, Local};
 use crate::state::format::{FORMAT_4, FORMAT_5, decode_state, encode_state};
 
-fn running(format: u32, services: Value) -> World {
+pub(super) fn running(format: u32, services: Value) -> World {
     let mut world = World::new(3);
     world.must(CommandKind::RaiseFormat { to: format });
     for host in world.state.hosts.values_mut() {
@@ -37,7 +37,7 @@ fn outside(state: &State) -> Outside {
     Outside { now: state.at, ca_expires: None, certificate_life: Millis::seconds(86_400) }
 }
 
-fn status(state: &State) -> PlatformView {
+pub(super) fn status(state: &State) -> PlatformView {
     let view = view::platform(state, &Local { now: state.at, ..Local::default() }).unwrap();
     PlatformView { problems: problems::all(state, &view, &outside(state)), ..view }
 }

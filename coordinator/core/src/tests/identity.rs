@@ -274,11 +274,7 @@ fn an_existing_gateway_gets_the_cookie_filter_with_the_next_apply() {
     world.must(CommandKind::ApplySpec { spec, yaml: yaml.as_str().into(), at: None });
     world.rounds(25);
     let has_plugin = |world: &World| json!(rendered(world, "edge")).to_string().contains("cookies");
-    let has_notice = |world: &World| {
-        crate::query::routes::notices(&world.state, world.now)
-            .iter()
-            .any(|line| line.contains("session cookie"))
-    };
+    let has_notice = |world: &World| world.pending_updates().contains("edge/gateway-login-cookies");
     assert!(!has_plugin(&world) && has_notice(&world));
     assert!(warns(&world, &yaml, "muster secret rotate auth-login/cookie"));
 

@@ -102,6 +102,7 @@ mod stopped;
 mod stops;
 mod surge;
 mod trace_stores;
+mod updates;
 mod volume_edits;
 mod what_if;
 

@@ -11,7 +11,7 @@ use muster_model::plan::{
 use super::references::Scope;
 use super::settings::{AppProbe, AppVolume, Settings, Use};
 use crate::kind;
-use crate::kind::correction::Part;
+use crate::kind::correction::{Part, Severity};
 use crate::kind::{CONSOLE, Correction, RenderContext, parts, tls};
 
 pub const LIMITS: Limits =
@@ -21,6 +21,7 @@ pub const LIMITS: Limits =
 pub const IMAGE_STOP_SIGNAL: Correction = Correction {
     code: "app-stop-signal",
     summary: "a member is stopped with its image's STOPSIGNAL",
+    severity: Severity::Normal,
     is_in: |rendered| rendered.stop.signal.is_empty(),
     parts: &[Part::Stop],
 };

@@ -1,4 +1,4 @@
-//! The generation of the backup images. A platform keeps its generation until `apply --upgrade-backups`, so that upgrading
+//! The generation of the backup images. A platform keeps its generation until `muster update`, so that upgrading
 //! Muster restarts no container. The image of `muster-backup` in the stored spec decides for all of them.
 
 use muster_model::spec::{BACKUP_SERVICE, PlatformSpec, ServiceSpec};
@@ -24,7 +24,13 @@ impl Generation {
     /// Absent if the platform has no backups.
     #[must_use]
     pub fn of(platform: &PlatformSpec) -> Option<Self> {
-        let service = platform.services.get(&known_name(BACKUP_SERVICE)).filter(|spec| is_backup(spec))?;
+        Self::of_service(platform.services.get(&known_name(BACKUP_SERVICE))?)
+    }
+
+    /// That of a revision of `muster-backup`; absent for a service of another kind.
+    #[must_use]
+    pub fn of_service(spec: &ServiceSpec) -> Option<Self> {
+        let service = is_backup(spec).then_some(spec)?;
         let former =
             [Self::First, Self::Second].into_iter().find(|it| it.image() == Settings::of(service).image);
         Some(former.unwrap_or(Self::Current))

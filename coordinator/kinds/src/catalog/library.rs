@@ -117,6 +117,8 @@ pub struct Library<'a> {
     supplied: BTreeMap<&'a str, Loaded>,
     upgrade: bool,
     keeps_all_pins: bool,
+    /// A service that gets the built-in manifest in any case.
+    unpinned: Option<&'a str>,
 }
 
 impl<'a> Library<'a> {
@@ -132,6 +134,7 @@ impl<'a> Library<'a> {
             supplied: supplied.iter().flat_map(|all| &all.manifests).take(MANIFESTS_MAX).map(load).collect(),
             upgrade: supplied.is_some_and(|supplied| supplied.upgrade),
             keeps_all_pins: false,
+            unpinned: None,
         }
     }
 
@@ -139,6 +142,12 @@ impl<'a> Library<'a> {
     #[must_use]
     pub fn of_pins(present: &'a PlatformSpec) -> Self {
         Self { keeps_all_pins: true, ..Self::new(Some(present), None) }
+    }
+
+    /// Gives one service the built-in manifest of this version.
+    #[must_use]
+    pub fn unpin(self, service: &'a str) -> Self {
+        Self { unpinned: Some(service), ..self }
     }
 
     /// Keeps the supplied manifests that the spec lists, and returns the errors in that list. If the caller may not
@@ -192,7 +201,9 @@ impl<'a> Library<'a> {
         let is_pinned = |origin: &Option<String>| self.keeps_all_pins || origin.is_none() && !self.upgrade;
         let newest = match (supplied, pin) {
             (Some(entry), _) => Some(Ok(Arc::clone(entry))),
-            (None, Some((spec, program))) if is_pinned(&program.origin) => return pinned(spec),
+            (None, Some((spec, program))) if is_pinned(&program.origin) && self.unpinned != Some(service) => {
+                return pinned(spec);
+            }
             (None, _) => built_in(kind),
         };
         match (newest, pin) {

@@ -8,7 +8,7 @@ use muster_model::spec::Detection;
 
 use super::defaults_1;
 use super::{CLIENT_PORT, Settings};
-use crate::kind::correction::Part;
+use crate::kind::correction::{Part, Severity};
 use crate::kind::{Correction, Peer, RenderContext, parts};
 
 /// The server's program, and what it reads.
@@ -40,6 +40,7 @@ const HEAP_LIMIT: &str = "GOMEMLIMIT";
 pub const CORRECTION: Correction = Correction {
     code: "etcd-heap-limit",
     summary: "etcd collects garbage before it reaches its memory limit, for example during a defragmentation",
+    severity: Severity::Normal,
     is_in: |rendered| rendered.env.contains_key(HEAP_LIMIT),
     parts: &[Part::Env(HEAP_LIMIT)],
 };

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{Settings, login, routes};
 
 /// The setting of a gateway.
-pub(super) const KEY: &str = "filter_login_cookies";
+pub const KEY: &str = "filter_login_cookies";
 const EXPOSED: &str =
     "applications receive the login's session cookie, which is valid on every host with `login`";
 
@@ -31,15 +31,6 @@ pub(super) fn middleware() -> Value {
 
 fn is_on(gateway: &ServiceSpec) -> bool {
     Settings::of(gateway).filter_login_cookies
-}
-
-/// For `status`: the gateways that get the filter with the next apply.
-#[must_use]
-pub fn notices(platform: &PlatformSpec) -> Vec<String> {
-    routes::gateways(platform)
-        .filter(|(_, spec)| !spec.settings.contains_key(KEY) && login::service(platform).is_some())
-        .map(|(name, _)| format!("{name}: {EXPOSED}; run `muster apply` to update the gateway"))
-        .collect()
 }
 
 /// For `plan`: the gateways that get the filter now, and those that stay without it.

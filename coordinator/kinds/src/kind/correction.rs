@@ -6,14 +6,17 @@
 use std::collections::BTreeMap;
 
 use muster_model::plan::Rendered;
+pub use muster_model::view::Severity;
 
 /// A change to the rendering of a released version.
 #[derive(Debug, Clone, Copy)]
 pub struct Correction {
     /// Its name among all kinds, such as `mariadb-supervisor`. Specs store it, so it cannot change after a release.
     pub code: &'static str,
-    /// One sentence for `muster plan`, without the final period.
+    /// One sentence for the list of pending updates, without the final period.
     pub summary: &'static str,
+    /// What is at risk without it.
+    pub severity: Severity,
     /// Whether a rendering has it. A member lacks it if this holds for the current rendering and not for its stored one.
     pub is_in: fn(&Rendered) -> bool,
     /// Everything that it adds, changes or removes. All other parts must work with both forms of these.
@@ -151,7 +154,7 @@ mod tests {
     }
 
     fn of(parts: &'static [Part]) -> Correction {
-        Correction { code: "test", summary: "", is_in: |_| false, parts }
+        Correction { code: "test", summary: "", severity: Severity::Normal, is_in: |_| false, parts }
     }
 
     #[test]

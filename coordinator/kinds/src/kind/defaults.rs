@@ -40,6 +40,12 @@ impl Defaults {
         }
     }
 
+    /// Whether the proxies' connection limit follows the servers'.
+    #[must_use]
+    pub fn sizes_proxies(self) -> bool {
+        self > Self::V1
+    }
+
     /// Passes the generation on to a child service. The first one is not written, as in 0.1.
     pub fn pass_to(self, child: &mut Map<String, Value>) {
         if self > Self::V1 {

@@ -68,7 +68,7 @@ pub fn child(owner: &ServiceSpec, network: &Name, replicas: u32, image: &str) ->
 pub fn size(proxies: &mut Map<String, Value>, defaults: Defaults, max_connections: u64) {
     defaults.pass_to(proxies);
     let connections = max_connections.saturating_add(CONNECTIONS_MARGIN).min(CONNECTIONS_MAX);
-    if defaults >= Defaults::V2 && connections > CONNECTIONS_MIN {
+    if defaults.sizes_proxies() && connections > CONNECTIONS_MIN {
         proxies.insert(CONNECTIONS.to_owned(), connections.into());
     }
 }

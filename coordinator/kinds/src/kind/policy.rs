@@ -39,6 +39,8 @@ pub struct Standby {
 pub struct Policy {
     /// The engine versions that an update may go to; absent = any.
     pub release_line: Option<ReleaseLine>,
+    /// Members with different images do not work together, so a new image interrupts the service.
+    pub needs_one_image: bool,
     /// Whether clients connect over TLS.
     pub tls: Tls,
     /// New members are rendered differently until they are seen with the service's data.
@@ -84,6 +86,7 @@ impl Policy {
     /// No special treatment.
     pub const DEFAULT: Self = Self {
         release_line: None,
+        needs_one_image: false,
         tls: Tls::None,
         marks_newcomers: false,
         independent_members: false,

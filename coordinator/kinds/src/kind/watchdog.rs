@@ -3,7 +3,7 @@
 use muster_model::plan::{Act, ActionSpec, Hung, Predicate, Rendered, StopSpec, Unready, Watchdog};
 
 use super::Correction;
-use super::correction::Part;
+use super::correction::{Part, Severity};
 
 /// It counts from the first failed probe. A longer detection timeout replaces it.
 const HUNG_AFTER_MS: u64 = 5_000;
@@ -15,6 +15,7 @@ const STOP_UNREADY: &str = "stop-unready";
 pub const APP_RESTARTS: Correction = Correction {
     code: "app-watchdog",
     summary: "a member that was ready is restarted after its probe has failed for a minute",
+    severity: Severity::Normal,
     is_in: |rendered| rendered.actions.contains_key(STOP_UNREADY),
     parts: &[Part::Action(STOP_UNREADY)],
 };

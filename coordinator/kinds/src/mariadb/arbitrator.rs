@@ -117,7 +117,7 @@ impl Kind for Arbitrator {
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         let settings = Settings::of(context.spec);
         // A view change waits for the slowest voter, so new timers need a restart, which a change of the file does not cause.
-        let timers = (settings.defaults >= Defaults::V2).then(|| {
+        let timers = (!super::defaults_1::lacks_tuning(settings.defaults)).then(|| {
             ("MUSTER_TIMERS".to_owned(), render::timeouts(context.platform.detection, settings.defaults))
         });
         Rendered {

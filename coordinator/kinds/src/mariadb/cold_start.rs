@@ -14,7 +14,7 @@ use muster_state::state::command::TaskDraft;
 use serde::Deserialize;
 
 use super::observe::{JOINING, NIL_UUID};
-use super::{CLUSTER_UUID, HOLDERS, decide, reason, render};
+use super::{CLUSTER_UUID, HOLDERS, decide, reason, supervisor};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
 const RECORD: &str = "record-history";
@@ -278,7 +278,7 @@ fn read(service: &ServiceFacts<'_>, member: &MemberFacts, answers: &[(String, Ta
 }
 
 fn one_shot(label: String, status: Reason, member: MemberId, words: &[&str]) -> ProcedureStep {
-    let what = TaskKind::OneShot { image: None, command: render::program(words), apart: false };
+    let what = TaskKind::OneShot { image: None, command: supervisor::task(words), apart: false };
     ProcedureStep::Task {
         label,
         status,

@@ -64,7 +64,7 @@ fn a_cold_start_bootstraps_from_the_highest_seqno() {
         answers.push((format!("read {slot}"), position(UUID, seqno)));
     }
     let (label, command) = one_shot_of(&next(&facts, &answers));
-    assert_eq!((label.as_str(), command[2].as_str()), ("mark 2", format!("{UUID}:52").as_str()));
+    assert_eq!((label.as_str(), command.last().unwrap().as_str()), ("mark 2", format!("{UUID}:52").as_str()));
     answers.push((label, TaskOutcome::Done { answer: String::new() }));
     assert_eq!(next(&facts, &answers), ProcedureStep::Start(vec![MemberId(2)]));
     facts.members[1].started = true;

@@ -7,13 +7,29 @@ use muster_model::spec::{Detection, ServiceSpec};
 use serde_json::{Value, json};
 
 use super::backup::{ACCOUNT, GRANTS};
-use super::render::program;
 use super::settings::{Mode, Settings};
 use crate::kind::defaults::Defaults;
 use crate::kind::parts;
 use crate::kind::settings::Fields;
 
 const GRANT_SCRIPT: &str = include_str!("backup_grants.py");
+
+/// The image's supervisor.
+pub const PROGRAM: &str = "muster-mariadb";
+
+/// Members have no rendered supervisor, and replicas are not read-only.
+pub fn runs_image_supervisor(defaults: Defaults) -> bool {
+    defaults == Defaults::V1
+}
+
+/// Sizes and Galera's timers are fixed, and Galera's variables cannot be set.
+pub fn lacks_tuning(defaults: Defaults) -> bool {
+    defaults == Defaults::V1
+}
+
+fn program(words: &[&str]) -> Vec<String> {
+    [PROGRAM].iter().chain(words).map(|word| (*word).to_owned()).collect()
+}
 
 /// Makes the commands and actions run the image's supervisor.
 pub fn use_image_supervisor(rendered: &mut Rendered, spec: &ServiceSpec) {

@@ -5,8 +5,7 @@ use muster_model::spec::ServiceSpec;
 use serde_json::{Map, Value};
 
 use super::settings::Settings;
-use super::{CHECK_PORT, PORT, READ_PORT};
-use crate::kind::defaults::Defaults;
+use super::{CHECK_PORT, PORT, READ_PORT, defaults_1};
 use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Role, Server, Vital};
 use crate::kind::{Peer, parts};
 
@@ -45,9 +44,9 @@ pub fn front(name: &Name, _spec: &ServiceSpec, settings: &Settings, members: &[P
         role: Role::Member,
         ..write.clone()
     };
-    let listeners = match settings.defaults {
-        Defaults::V1 => vec![write, read],
-        Defaults::V2 => {
+    let listeners = match defaults_1::runs_image_supervisor(settings.defaults) {
+        true => vec![write, read],
+        false => {
             let write = Listener { check: has_role("/write"), ..write };
             std::iter::once(write).chain(read_only_first(read)).collect()
         }

@@ -13,6 +13,9 @@ from typing import Any
 import pymysql  # type: ignore[import-untyped]
 
 DATA, SOCKET, LOG = "/data/mysql", "/run/mysqld/mysqld.sock", "/tmp/convert.log"
+# Only a member with `defaults: 1` lacks this file.
+RENDERED = "/muster/scripts/supervisor.py"
+SUPERVISOR = ["python3", "-B", RENDERED] if os.path.exists(RENDERED) else ["muster-mariadb"]
 # A task's answer is short.
 NAMES_MAX, NAME_LENGTH_MAX = 10, 80
 TABLES = """SELECT CONCAT(t.table_schema, '.', t.table_name), t.engine, t.table_type = 'SEQUENCE' OR k.table_name IS NOT NULL
@@ -48,7 +51,7 @@ def position(uuid: str) -> int:
     """The volume's seqno in this cluster, which an earlier attempt may have left."""
     if not os.path.exists(f"{DATA}/grastate.dat"):
         return 0
-    found = json.loads(subprocess.check_output(["muster-mariadb", "position"]).splitlines()[-1])
+    found = json.loads(subprocess.check_output([*SUPERVISOR, "position"]).splitlines()[-1])
     return max(int(found["seqno"]), 0) if found["uuid"] == uuid else 0
 
 
@@ -99,7 +102,7 @@ def convert(uuid: str) -> None:
     if not os.path.exists(f"{DATA}/ibdata1"):
         sys.exit("this volume holds no database")
     seqno = assign(uuid)
-    sys.exit(subprocess.run(["muster-mariadb", "mark", f"{uuid}:{seqno}"], check=False).returncode)
+    sys.exit(subprocess.run([*SUPERVISOR, "mark", f"{uuid}:{seqno}"], check=False).returncode)
 
 
 if __name__ == "__main__":

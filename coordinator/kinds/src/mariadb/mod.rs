@@ -47,7 +47,6 @@ use self::settings::{Mode, Settings};
 use crate::kind::check::SettingsCheck;
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::correction::Correction;
-use crate::kind::defaults::Defaults;
 use crate::kind::engine_version::Versions;
 use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
@@ -158,7 +157,7 @@ impl Kind for Mariadb {
     }
 
     fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
-        if Settings::of(spec).defaults == Defaults::V1 {
+        if defaults_1::runs_image_supervisor(Settings::of(spec).defaults) {
             &[render::DONOR]
         } else {
             &[supervisor::PACKAGE, render::DONOR, supervisor::SYNCED_INSTALL]
@@ -351,7 +350,7 @@ impl Failover for Mariadb {
             id: TaskId(0),
             member: to.member,
             guard: Some(guard),
-            what: TaskKind::Exec { argv: render::program(&["take"]) },
+            what: TaskKind::Exec { argv: supervisor::task(&["take"]) },
             timeout_ms: SWITCHOVER_TIMEOUT_MS,
         })
     }

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use super::router::choice::Router;
 use super::settings::{Mode, Settings};
 use super::{CHECK_PORT, MONITOR, PORT, backup, defaults_1, supervisor, tuning};
-use crate::kind::correction::{Correction, Part};
+use crate::kind::correction::{Correction, Part, Severity};
 use crate::kind::defaults::Defaults;
 use crate::kind::metrics::WHAT;
 use crate::kind::tls::{self, Tls};
@@ -24,8 +24,6 @@ const TEMPLATE: &str = include_str!("mariadb.cnf");
 const CLUSTER: &str = include_str!("cluster.cnf");
 /// The option file with the cluster's addresses. Only Galera members have it.
 pub const PEERS_FILE: &str = "/muster/peers.cnf";
-/// The supervisor in the image.
-const PROGRAM: &str = "muster-mariadb";
 /// The port for full state transfers. The next two are for replication and for incremental transfers.
 const SST_PORT: u16 = 4444;
 pub const REPLICATION_PORT: u16 = 4567;
@@ -50,6 +48,7 @@ const DONOR_TLS: &str = "[mariabackup]\nloose-skip-ssl-verify-server-cert\n";
 pub const DONOR: Correction = Correction {
     code: "mariadb-donor-tls",
     summary: "state transfers of 11.8 work after a CA rotation",
+    severity: Severity::Normal,
     is_in: |rendered| {
         rendered.files.iter().any(|file| file.path == TLS_OPTIONS && file.content.contains(DONOR_TLS))
     },
@@ -80,11 +79,6 @@ pub fn volume() -> VolumeSpec {
 /// Name of one of the service's secrets.
 pub fn secret(service: &Name, what: &str) -> String {
     format!("{service}/{what}")
-}
-
-/// A command line for the image's supervisor. Tasks use it, because every member has it, whatever its rendering.
-pub fn program(words: &[&str]) -> Vec<String> {
-    [PROGRAM].iter().chain(words).map(|word| (*word).to_owned()).collect()
 }
 
 pub fn render(context: &RenderContext<'_>) -> Rendered {
@@ -120,7 +114,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         system_id: Some(Probe { timeout_ms: 2_000, ask: get("/uuid") }),
         options: Default::default(),
     };
-    if settings.defaults == Defaults::V1 {
+    if defaults_1::runs_image_supervisor(settings.defaults) {
         defaults_1::use_image_supervisor(&mut rendered, context.spec);
     }
     rendered
@@ -161,7 +155,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     if settings.metrics.is_some() {
         member["metrics"] = json!(true);
     }
-    if settings.defaults >= Defaults::V2 {
+    if !defaults_1::runs_image_supervisor(settings.defaults) {
         supervisor::configure(&mut member, settings);
         backup::grant(&mut member, context.spec);
     }
@@ -170,7 +164,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
         parts::file("/muster/mariadb.cnf", config(context, settings, &me), 0o444, OnChange::Restart),
         parts::file("/muster/member.json", format!("{member:#}\n"), 0o444, converge()),
     ];
-    if settings.defaults >= Defaults::V2 {
+    if !defaults_1::runs_image_supervisor(settings.defaults) {
         files.extend(supervisor::files());
     }
     if ha {
@@ -209,11 +203,9 @@ fn config(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String 
     let cluster =
         if settings.mode == Mode::Ha { cluster(context, settings, me) } else { "wsrep-on=OFF".to_owned() };
     let template = TEMPLATE.replace("@CLUSTER@", cluster.trim_end());
-    let (template, mut all) = match settings.defaults {
-        Defaults::V1 => {
-            (defaults_1::with_fixed_options(&template), defaults_1::variables(settings, memory_bytes))
-        }
-        Defaults::V2 => (template, tuning::variables(settings, memory_bytes)),
+    let (template, mut all) = match defaults_1::lacks_tuning(settings.defaults) {
+        true => (defaults_1::with_fixed_options(&template), defaults_1::variables(settings, memory_bytes)),
+        false => (template, tuning::variables(settings, memory_bytes)),
     };
     all.extend(backup::variables(context.spec));
     let line = |(name, value): (&String, &Value)| match value {
@@ -240,7 +232,7 @@ const SHORT_PERIODS: &str =
 
 /// Galera's timers. A member is evicted after the suspect timeout, and writes stall until then.
 pub fn timeouts(detection: Detection, defaults: Defaults) -> String {
-    if defaults == Defaults::V1 {
+    if defaults_1::lacks_tuning(defaults) {
         return defaults_1::timeouts(detection);
     }
     let (suspect, inactive) = match detection {

@@ -208,7 +208,7 @@ impl Settings {
         let engine = VERSIONS.read(fields);
         let router = read_router(fields, mode);
         let read_write_split = read_split(fields, router, members);
-        let proxy_image = if defaults >= Defaults::V2 { "muster/haproxy:3.0" } else { haproxy::IMAGE };
+        let proxy_image = haproxy::image(defaults);
         let proxy_image = parts::image(fields, "proxy_image", proxy_image);
         let gcache = read_gcache(fields);
         let tls = read_tls(fields, router);
@@ -357,7 +357,7 @@ fn read_parameters(fields: &mut Fields<'_>, defaults: Defaults) -> BTreeMap<Stri
 /// Why a variable cannot be set, and what to do instead.
 fn objection(name: &str, defaults: Defaults) -> Option<(&'static str, String)> {
     const MANAGED: &str = "is managed by Muster";
-    let current = defaults >= Defaults::V2;
+    let current = !super::defaults_1::lacks_tuning(defaults);
     if TUNABLE.contains(&name) {
         return (!current).then(|| ("needs `defaults: 2`", "set `defaults: 2`, or remove it".to_owned()));
     }

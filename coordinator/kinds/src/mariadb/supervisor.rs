@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::settings::{Mode, Settings};
 use super::tuning;
-use crate::kind::correction::{Correction, Part};
+use crate::kind::correction::{Correction, Part, Severity};
 use crate::kind::parts;
 
 pub const DIRECTORY: &str = "/muster/scripts";
@@ -51,6 +51,7 @@ const SCRIPTS: &[(&str, &str)] = scripts![
 pub const PACKAGE: Correction = Correction {
     code: "mariadb-supervisor",
     summary: "a new supervisor, with which 11.8 resumes writes after a server's crash without waiting for the suspect timeout",
+    severity: Severity::Normal,
     is_in: |rendered| !extends_image_script(rendered),
     parts: &[Part::Directory(DIRECTORY)],
 };
@@ -61,6 +62,7 @@ const SYNC_ALL: &str = r#"subprocess.run(["sync", "--file-system", staging], che
 pub const SYNCED_INSTALL: Correction = Correction {
     code: "mariadb-synced-install",
     summary: "a new data directory is synced before it is used, so a power cut cannot damage its system tables",
+    severity: Severity::Normal,
     is_in: |rendered| {
         rendered.files.iter().any(|file| file.path == SERVER_SCRIPT && file.content.contains(SYNC_ALL))
     },
@@ -83,6 +85,13 @@ pub fn env() -> BTreeMap<String, String> {
 pub fn command(words: &[&str]) -> Vec<String> {
     let program = ["python3".to_owned(), "-B".to_owned(), format!("{DIRECTORY}/supervisor.py")];
     program.into_iter().chain(words.iter().map(|word| (*word).to_owned())).collect()
+}
+
+/// A command line for a task. The container selects the supervisor, because members differ during a change of `defaults`.
+pub fn task(words: &[&str]) -> Vec<String> {
+    let (current, first) = (command(&[]).join(" "), super::defaults_1::PROGRAM);
+    let script = format!(r#"[ -e {DIRECTORY}/supervisor.py ] || exec {first} "$@"; exec {current} "$@""#);
+    ["sh", "-c", &script, "supervisor"].iter().chain(words).map(|word| (*word).to_owned()).collect()
 }
 
 /// The scripts, and the options of the clients.

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::render;
 use super::settings::{Settings, VERSIONS};
-use crate::kind::correction::Part;
+use crate::kind::correction::{Part, Severity};
 use crate::kind::{Correction, Problem, parts};
 
 /// pgBackRest refuses to back up a server whose `archive_command` does not contain its name.
@@ -32,7 +32,8 @@ const DATA_PARAMETERS: [&str; 4] = [
 
 pub const CORRECTION: Correction = Correction {
     code: "postgres-wal-tails",
-    summary: "With the current backup images, WAL archiving no longer pauses commits every minute",
+    summary: "with the current backup images, WAL archiving no longer pauses commits every minute",
+    severity: Severity::Normal,
     is_in: |rendered| rendered.files.iter().any(|file| file.path == TIMEOUT_SCRIPT_PATH),
     parts: &[Part::File(TIMEOUT_SCRIPT_PATH), Part::Probe(TIMEOUT_PROBE)],
 };

@@ -13,7 +13,7 @@ use super::{decide, lower, render};
 use crate::kind::check::{self, SettingsCheck, SharedSettings};
 use crate::kind::{MemberFacts, ServiceFacts, parts};
 
-const SCRIPT: &str = include_str!("check.py");
+const SCRIPT: &str = include_str!("muster_postgres/tasks/check.py");
 /// The file from which the primary publishes the parameters.
 const PUBLISHED: &str = "/muster/converge.json";
 /// The fact that Patroni's last attempt to start the server failed.

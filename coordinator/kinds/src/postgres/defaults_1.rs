@@ -1,6 +1,9 @@
 //! Everything in which `defaults: 1` differs from the current rendering and behavior (ADR 41).
 
+use muster_model::plan::{FileSpec, OnChange};
+
 use crate::kind::defaults::Defaults;
+use crate::kind::parts;
 use crate::kind::settings::Fields;
 
 /// What `plan` offers with `defaults: 2`.
@@ -23,7 +26,13 @@ pub fn refuse_fields(defaults: Defaults, fields: &mut Fields<'_>, keys: &[&str])
     }
 }
 
-/// `converge.py` runs without its modules: it manages no roles or locales, and does not report what it could not create.
+/// The one script that members have instead of the package.
+pub fn script(defaults: Defaults) -> Option<FileSpec> {
+    let text = has_base_script_only(defaults).then_some(include_str!("converge.py"))?;
+    Some(parts::file("/muster/converge.py", text.to_owned(), 0o444, OnChange::None))
+}
+
+/// That script manages no roles or locales, and does not report what it could not create.
 pub fn has_base_script_only(defaults: Defaults) -> bool {
     defaults == Defaults::V1
 }

@@ -12,7 +12,6 @@ mod defaults_1;
 mod extensions;
 mod fencing;
 mod front;
-mod launcher;
 mod logical;
 mod logical_state;
 mod lower;
@@ -23,6 +22,7 @@ mod observe;
 mod outage;
 #[cfg(test)]
 mod owner_tests;
+mod package;
 mod parameters;
 mod pool;
 mod reason;
@@ -204,7 +204,7 @@ impl Kind for Postgres {
         if defaults_1::lacks_replication_monitor(Settings::of(spec).defaults) {
             &[backup::CORRECTION]
         } else {
-            &[launcher::CORRECTION, launcher::RECOVERY_CORRECTION, backup::CORRECTION]
+            &[package::LAUNCHER_CORRECTION, package::RECOVERY_CORRECTION, backup::CORRECTION]
         }
     }
 

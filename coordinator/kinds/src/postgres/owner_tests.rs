@@ -110,13 +110,6 @@ fn readers_join_a_group_and_only_some_extensions_are_trusted() {
 }
 
 #[test]
-fn the_second_script_imports_the_first_without_running_it() {
-    let files = postgres_ha(&with(json!({}))).render(0).files;
-    let base = files.iter().find(|file| file.path == "/muster/converge_base.py").unwrap();
-    assert!(base.content.contains("def probe(") && !base.content.contains("\nmain()"));
-}
-
-#[test]
 fn a_database_keeps_its_locale() {
     let locale = |name: &str| spec(&with(json!({ "databases": [{ "name": "app", "locale": name }] })));
     let change = |to: &str| Postgres.may_become(&name("it"), &locale("en_US.utf8"), &locale(to));

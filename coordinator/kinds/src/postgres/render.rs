@@ -142,7 +142,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     let reload = OnChange::Reload("reload".to_owned());
     let converge = OnChange::Reload("converge".to_owned());
     let mut files = vec![parts::file("/muster/patroni.yml", config(context, settings), 0o400, reload)];
-    files.extend(scripts::files(settings));
+    files.extend(super::defaults_1::script(settings.defaults));
     files.push(parts::file("/muster/converge.json", format!("{wanted:#}\n"), 0o444, converge.clone()));
     if settings.tls != Tls::None {
         // Patroni's reload makes the server reread the certificate even if nothing else changed.

@@ -2,39 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use muster_model::plan::{FileSpec, OnChange, hash_of};
+use muster_model::plan::hash_of;
 use serde_json::{Value, json};
 
 use super::defaults_1;
 use super::extensions;
 use super::roles::Role;
 use super::settings::Settings;
-use crate::kind::parts;
 
 /// The command that runs the script.
 pub const COMMAND: [&str; 2] = ["/opt/patroni/bin/python", "/muster/converge.py"];
-
-/// The complete script of `defaults: 1`. The script of `defaults: 2` imports it as a module.
-const FIRST: &str = include_str!("converge.py");
-const MODULES: [(&str, &str); 5] = [
-    ("converge_common", include_str!("converge/converge_common.py")),
-    ("converge_databases", include_str!("converge/converge_databases.py")),
-    ("converge_extensions", include_str!("converge/converge_extensions.py")),
-    ("converge_roles", include_str!("converge/converge_roles.py")),
-    ("converge", include_str!("converge/main.py")),
-];
-
-/// The script's files.
-pub fn files(settings: &Settings) -> Vec<FileSpec> {
-    let file = |(name, text): (&str, &str)| {
-        parts::file(&format!("/muster/{name}.py"), text.to_owned(), 0o444, OnChange::None)
-    };
-    if defaults_1::has_base_script_only(settings.defaults) {
-        return vec![file(("converge", FIRST))];
-    }
-    let base = ("converge_base", FIRST.trim_end_matches("main()\n"));
-    std::iter::once(base).chain(MODULES).map(file).collect()
-}
 
 /// The script's input, except for Patroni's dynamic settings.
 pub fn wanted(settings: &Settings) -> Value {

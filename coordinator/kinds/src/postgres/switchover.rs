@@ -9,7 +9,7 @@ use super::{PORT, REST_PORT, WRITE_PORT, pool};
 use crate::kind::{MemberFacts, ServiceFacts, parts};
 use crate::pgbouncer::{self, PoolMode};
 
-const SWITCHOVER: &str = include_str!("switchover.py");
+const SWITCHOVER: &str = include_str!("muster_postgres/tasks/switchover.py");
 /// Seconds that open transactions get to finish before a switchover. All other clients wait meanwhile.
 const DRAIN_SECONDS: f64 = 5.0;
 /// The same in session mode, where a server connection is not released until its client leaves.

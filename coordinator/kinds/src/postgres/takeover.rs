@@ -40,7 +40,7 @@ fn survivors<'a>(service: &'a ServiceFacts<'_>) -> Option<Rest<'a>> {
     (service.formed && all_orphaned && decide::leader(service).is_none()).then_some(rest)
 }
 
-/// Whether the replicas of an asynchronous service wait for their primary after a full outage (`launcher.py`).
+/// Whether the replicas of an asynchronous service wait for their primary after a full outage (`launcher/main.py`).
 fn awaits_primary(service: &ServiceFacts<'_>, rest: &Rest<'_>) -> bool {
     !Settings::of(service.spec).synchronous
         && rest.gone.iter().any(|member| member.awaited_until.is_some_and(|until| service.now < until))

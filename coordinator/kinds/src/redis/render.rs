@@ -15,7 +15,7 @@ use super::defaults_1;
 use super::release::release;
 use super::settings::{Mode, Settings};
 use super::{BUS_PORT, PORT, TLS_PORT, master, metrics, replicas};
-use crate::kind::correction::Part;
+use crate::kind::correction::{Part, Severity};
 use crate::kind::metrics::WHAT;
 use crate::kind::tls::{self, Tls};
 use crate::kind::{Correction, RenderContext, parts, publish};
@@ -63,6 +63,7 @@ pub const TAGS: [&str; 16] =
 pub const AOF_REPAIR: Correction = Correction {
     code: "redis-aof-repair",
     summary: "a member starts although a power loss or disk error has left zeros at the end of its append-only file",
+    severity: Severity::Normal,
     is_in: |rendered| rendered.files.iter().any(|file| file.content.contains(PADDING)),
     parts: &[Part::Text { path: START_FILE, old: "", new: PADDING }],
 };
@@ -71,6 +72,7 @@ pub const AOF_REPAIR: Correction = Correction {
 pub const AOF_REPLAY: Correction = Correction {
     code: "redis-aof-replay",
     summary: "a member that restarts no longer loses the writes of transactions and scripts",
+    severity: Severity::DataLoss,
     is_in: |rendered| !rendered.files.iter().any(|file| file.content.starts_with("user default off\n")),
     parts: &[],
 };

@@ -121,6 +121,7 @@ impl Kind for S3 {
     fn policy(&self, spec: &ServiceSpec) -> Policy {
         Policy {
             tls: Settings::of(spec).tls,
+            needs_one_image: true,
             fences_lost_members: Settings::of(spec).mode == Mode::Distributed,
             ..Policy::DEFAULT
         }

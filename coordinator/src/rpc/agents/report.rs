@@ -39,7 +39,7 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
     cut(&mut facts, NAME_LEN_MAX);
     report.facts = serde_json::from_value(facts)?;
     report.facts.images.truncate(IMAGES_MAX);
-    limit_fingerprints(&mut report, state);
+    limit_inventory(&mut report, state);
     limit_kept_data(&mut report, state);
     report.facts.features.truncate(super::FEATURES_MAX);
     report.facts.shut_out.truncate(SHUT_OUT_MAX);
@@ -55,8 +55,14 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
 }
 
 /// A coordinator of 0.3 would not store them, and an incomplete list would report images as lost.
-fn limit_fingerprints(report: &mut Report, state: &State) {
+fn limit_inventory(report: &mut Report, state: &State) {
     report.facts.fingerprints.take_if(|all| all.len() > IMAGES_MAX || state.format < FORMAT_5);
+    report.facts.packages.take_if(|_| state.format < FORMAT_5);
+    let builds = std::mem::take(&mut report.facts.builds).into_iter();
+    report.facts.builds = builds
+        .filter(|(key, _)| key.len() <= NAME_LEN_MAX && state.format >= FORMAT_5)
+        .take(IMAGES_MAX)
+        .collect();
 }
 
 /// A coordinator of 0.3 would not store the volumes.

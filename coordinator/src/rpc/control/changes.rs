@@ -21,10 +21,11 @@ use muster_model::ids::{HostId, LogIndex, Name, OperationId};
 use muster_model::image::query::Pin;
 use muster_model::spec::PlatformSpec;
 
-use muster_model::view::Scheduling;
+use muster_model::view::{Diagnostic, PlanView, Scheduling};
 use muster_proto::control as pb;
 use muster_runtime::identity::{Identity, Role};
 use muster_runtime::token::{JoinToken, TokenKind};
+use muster_spec::Parsed;
 use tonic::{Code, Response, Status};
 
 use super::client::Client;
@@ -390,6 +391,14 @@ impl Controls {
         }
         let changed =
             |_: &State| check(with_setting(&platform.spec, service, key, value)?, &Options::default());
+        Ok(self.plan_change(changed).await?.0)
+    }
+
+    /// Plans a spec that comes from no file, so its errors and refusals have no lines.
+    pub(super) async fn plan_change(
+        &self,
+        changed: impl FnOnce(&State) -> Result<Parsed, Vec<Diagnostic>>,
+    ) -> Result<(Arc<PlatformSpec>, PlanView), Status> {
         let (spec, plan) = self.plan_of(changed).await.map_err(|found| {
             let lines: Vec<String> =
                 found.iter().map(|d| format!("{}: {}; {}", d.path, d.message, d.help)).collect();
@@ -398,7 +407,7 @@ impl Controls {
         if let Some(refusal) = plan.refusals.first() {
             return Err(Status::failed_precondition(format!("{}; {}", refusal.message, refusal.help)));
         }
-        Ok(spec)
+        Ok((spec, plan))
     }
 
     /// The reconcilers start the update; the caller wants its number.

@@ -37,11 +37,8 @@ impl Controls {
         let mut views = Vec::new();
         for ((name, _), result) in chosen.into_iter().zip(results) {
             let error = result.err().map(|failure| failure.text);
-            if state.notifications.errors.get(name) != error.as_ref() {
-                let change =
-                    NotifyChange::Delivery { receiver: name.clone(), done: None, error: error.clone() };
-                self.propose(actor.clone(), None, CommandKind::Notify(Box::new(change))).await?;
-            }
+            let change = NotifyChange::Delivery { receiver: name.clone(), done: None, error: error.clone() };
+            self.propose(actor.clone(), None, CommandKind::Notify(Box::new(change))).await?;
             views.push(DeliveryView { receiver: name.clone(), error });
         }
         Ok(views)

@@ -98,6 +98,7 @@ impl Permit {
         if self.is_limited() {
             view.services.retain(|service| self.covers(&service.name));
             view.operations.retain(|operation| self.covers(&operation.service));
+            view.updates.clear();
             (view.backup, view.drills, view.notices, view.problems, view.entry_points) = Default::default();
         }
     }

@@ -10,6 +10,7 @@ use muster_model::spec::PlatformSpec;
 
 use super::{Refusal, event, platform, reason, refusals, unfit, unknown};
 use crate::state::command::LogMeta;
+use crate::state::format::FORMAT_5;
 use crate::state::login_secret;
 use crate::state::{PinRow, PulledImage, State};
 
@@ -38,7 +39,9 @@ pub fn apply_spec(
             platform::add_revision(service, &Arc::clone(&service.spec), meta.index);
         }
         let from = service.revision;
-        service.pins.push(image, PinRow::new(from, content.clone(), true), served.as_ref());
+        // A return to earlier content restarts only the members that have left it.
+        let replaces = state.format < FORMAT_5 || !service.pins.was_first(image, content);
+        service.pins.push(image, PinRow::new(from, content.clone(), replaces), served.as_ref());
         if let Some(platform) = &mut state.platform {
             platform.spec_index = meta.index;
         }

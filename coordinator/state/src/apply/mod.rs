@@ -175,7 +175,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::RecallDirectory(it) => return kept::recall_directory(state, it, actor, meta).map(started),
         Kind::DismissLeftBehind { service } => left_behind::dismiss(state, service, meta)?,
         Kind::DrillSchedule(change) => drill_schedule::change(state, change, meta)?,
-        Kind::Notify(change) => notifications::change(state, change),
+        Kind::Notify(change) => notifications::change(state, change, meta.at),
         Kind::RunJob { service } => job::request(state, service, meta)?,
         Kind::FreeBlocks { network, host } => host::free_blocks(state, network, host)?,
         Kind::GiveBlock { host, block } => host::give_block(state, host, block)?,

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use muster_model::ids::Name;
 use muster_model::spec::ReceiverKind;
+use muster_model::time::Timestamp;
 
 use crate::state::State;
+use crate::state::format::FORMAT_5;
 use crate::state::notifications::{NotifyChange, OUTBOX_MAX};
 
-pub fn change(state: &mut State, change: &NotifyChange) {
+pub fn change(state: &mut State, change: &NotifyChange, at: Timestamp) {
     let receivers = message_receivers(state);
     let row = Arc::make_mut(&mut state.notifications);
     match change {
@@ -27,6 +29,8 @@ pub fn change(state: &mut State, change: &NotifyChange) {
             {
                 pending.remove(receiver);
             }
+            row.accepted
+                .extend((error.is_none() && state.format >= FORMAT_5).then(|| (receiver.clone(), at)));
             row.errors.remove(receiver);
             row.errors.extend(error.clone().map(|error| (receiver.clone(), error)));
         }
@@ -39,6 +43,7 @@ pub fn prune(state: &mut State) {
     let (receivers, Some(spec)) = (message_receivers(state), state.spec().cloned()) else { return };
     let row = Arc::make_mut(&mut state.notifications);
     row.errors.retain(|name, _| spec.notify.contains_key(name));
+    row.accepted.retain(|name, _| spec.notify.contains_key(name));
     row.outbox.retain_mut(|(_, pending)| {
         pending.retain(|name| receivers.contains(name));
         !pending.is_empty()

@@ -19,7 +19,8 @@ pub const HISTORY: &[(u32, &str)] = &[
     (
         FORMAT_5,
         "failover limits, waits after an outage, successors of copies, writes left behind, the order of deploys, \
-         abandoned statements, blue-green updates, the images on hosts and in backups, IPv6",
+         abandoned statements, blue-green updates, the images on hosts and in backups, IPv6, \
+         image builds, host packages, tested receivers",
     ),
 ];
 

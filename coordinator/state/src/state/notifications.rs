@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use muster_model::ids::Name;
+use muster_model::time::Timestamp;
 use muster_model::view::{Notification, ProblemView};
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,9 @@ pub struct Notifications {
     pub outbox: VecDeque<(Notification, BTreeSet<Name>)>,
     /// Why the last request to a receiver failed.
     pub errors: BTreeMap<Name, String>,
+    /// When each receiver last accepted a message. Only in state format 5.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub accepted: BTreeMap<Name, Timestamp>,
 }
 
 /// An announced problem.

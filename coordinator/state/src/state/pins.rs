@@ -70,6 +70,17 @@ impl Pins {
         rows.get(position(rows, revision)).map(|row| &row.content)
     }
 
+    /// Whether this was the first content of a name, whose containers have no content in their hash.
+    #[must_use]
+    pub fn was_first(&self, image: &str, content: &Content) -> bool {
+        self.0
+            .get(image)
+            .into_iter()
+            .flatten()
+            .rfind(|row| row.content == *content)
+            .is_some_and(|row| !row.replaces)
+    }
+
     /// The fingerprint that a digest was pulled as.
     #[must_use]
     pub fn fingerprint(&self, digest: &str, architecture: &str) -> Option<&str> {

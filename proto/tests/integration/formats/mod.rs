@@ -14,6 +14,7 @@ mod monitoring;
 mod outages;
 mod raft;
 mod schema;
+mod updates;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -42,7 +43,7 @@ struct Landed {
 
 /// Examples for each format of each package, the first format first. A later one has only messages with what is new;
 /// in those of earlier formats a new field has its default.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 11] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 12] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("builds", vec![builds::first()]),
@@ -54,6 +55,7 @@ fn packages() -> [(&'static str, Vec<Vec<Example>>); 11] {
         ("monitoring", vec![monitoring::first()]),
         ("outages", vec![outages::first()]),
         ("raft", vec![raft::first(), raft::second()]),
+        ("updates", vec![updates::first()]),
         ("commands", vec![commands::first()]),
     ]
 }

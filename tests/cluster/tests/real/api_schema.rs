@@ -60,6 +60,11 @@ fn generate() -> Value {
         Vec<RegistryView> => "rpc.Registries cli.registry-ls",
         NetView => "rpc.Net",
         Vec<DeliveryView> => "rpc.TestNotify cli.notify-test",
+        muster_model::view::TakenView => "rpc.TakeUpdates",
+        Vec<muster_model::view::UpdateView> => "cli.update",
+        Vec<muster_model::view::OwnImageView> => "rpc.OwnImages",
+        Vec<muster_model::view::FindingView> => "rpc.Doctor cli.doctor",
+        serde_json::Map<String, Value> => "rpc.Bundle",
         Notification => "webhook",
     ];
     let mut definitions = generator.take_definitions(true);

@@ -35,6 +35,7 @@ pub(super) const TABLES: &[Table] = &[
     Table { scenarios: s::install::upgrade_paused::SCENARIOS, prepare: s::install::upgrade::prepare_for_ssh },
     Table { scenarios: s::install::provision::SCENARIOS, prepare: s::install::provision::prepare },
     Table { scenarios: s::install::tour::SCENARIOS, prepare: s::install::provision::prepare },
+    Table { scenarios: s::install::upgrade_updates::SCENARIOS, prepare: s::install::provision::prepare },
     Table { scenarios: s::install::upgrade_release::SCENARIOS, prepare: s::install::provision::prepare },
     Table { scenarios: s::hosts::replacement::SCENARIOS, prepare: s::postgres::bootstrap::prepare },
     Table { scenarios: s::apps::platform::SCENARIOS, prepare: s::apps::platform::prepare },

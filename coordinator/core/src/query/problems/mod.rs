@@ -12,6 +12,7 @@ use muster_model::view::{
 
 use super::metrics::Outside;
 use crate::state::State;
+use crate::state::format::FORMAT_5;
 
 /// The problems in `view`, which was built from `state`.
 #[must_use]
@@ -24,6 +25,11 @@ pub fn all(state: &State, view: &PlatformView, outside: &Outside) -> Vec<Problem
     problems.extend(recovery::all(state, view, outside));
     problems.extend(left_behind::all(state));
     problems.extend(super::notifications::problems(state));
+    // An earlier coordinator would store their types as `other`.
+    if state.format >= FORMAT_5 {
+        problems.extend(view.updates.iter().filter_map(super::updates::problem));
+        problems.extend(super::patching::problems(state, view.at));
+    }
     // For a crash loop or a full disk, only its notification records a start.
     for problem in &mut problems {
         let announced = state.notifications.open.get(&problem.id).and_then(|open| open.problem.since);

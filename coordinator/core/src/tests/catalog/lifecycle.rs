@@ -77,9 +77,14 @@ fn a_service_keeps_its_built_in_manifest_until_it_is_upgraded() {
     let yaml = yaml.replace("catalog: [./own]\n", "");
     let plan = apply_with(&mut world, &yaml, &Supplied::default());
     assert_eq!(plan.changes, []);
-    assert!(section(&plan, "newer-manifests").starts_with("w: uses jaeger version"), "{plan:?}");
+    assert!(
+        section(&plan, "newer-manifests").starts_with("w/manifest (normal, outage, irreversible)"),
+        "{plan:?}"
+    );
 
+    let taken = world.with_update("w/manifest");
     let plan = apply_with(&mut world, &yaml, &Supplied { upgrade: true, ..Supplied::default() });
+    assert_eq!(world.state.spec(), Some(&taken));
     assert_eq!(section(&plan, "newer-manifests"), "");
     world.run_until("it is updated", |state| is_at(state, "w", image, 1));
     assert_eq!(apply_with(&mut world, &yaml, &Supplied::default()).changes, []);

@@ -9,7 +9,7 @@ use muster_model::plan::{Ask, FileSpec, Limits, OnChange, Rendered, StopSpec, Tm
 
 use super::choice::Router;
 use super::{Settings, admin_secret};
-use crate::kind::correction::Part;
+use crate::kind::correction::{Part, Severity};
 use crate::kind::{Correction, Peer, RenderContext, parts};
 use crate::mariadb::render::secret;
 use crate::mariadb::settings::Settings as Owner;
@@ -33,6 +33,7 @@ const VERSION_11: &str = "    server_version=\"11.8.2-MariaDB\"\n";
 pub const SERVER_VERSION: Correction = Correction {
     code: "proxysql-server-version",
     summary: "ProxySQL announces MariaDB to clients instead of MySQL",
+    severity: Severity::Normal,
     is_in: |rendered| rendered.files.iter().any(|file| file.content.contains("server_version=")),
     parts: &[
         Part::Text { path: PROXYSQL_FILE, old: "", new: VERSION_10 },

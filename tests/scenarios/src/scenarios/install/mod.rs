@@ -8,3 +8,4 @@ pub mod uninstall;
 pub mod upgrade;
 pub mod upgrade_paused;
 pub mod upgrade_release;
+pub mod upgrade_updates;

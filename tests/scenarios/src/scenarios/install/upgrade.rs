@@ -240,7 +240,7 @@ fn offered(platform: &Platform, yaml: &str) -> Result<BTreeSet<String>> {
     let plan: PlanView = platform.cli.json(&["plan", &path.to_string_lossy()])?;
     ensure!(plan.changes.is_empty(), "{:?}", plan.changes);
     let lines = plan.sections.iter().filter(|it| it.code == "newer-defaults").flat_map(|it| &it.lines);
-    Ok(lines.filter_map(|line| Some(line.split_once(':')?.0.to_owned())).collect())
+    Ok(lines.filter_map(|line| Some(line.split_once('/')?.0.to_owned())).collect())
 }
 
 /// The services still run the versions of 0.1, and take the offered fixes under writes.

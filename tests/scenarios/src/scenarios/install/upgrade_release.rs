@@ -55,17 +55,19 @@ const SERVICES: &str = r#"  db: { kind: postgres }
     routes: [{ host: shop.example.test }]
 "#;
 
-/// Builds the images from the release's own recipes, for the hosts that are created next.
-fn seed_released_images(platform: &Platform) -> Result<()> {
+/// Builds the images from the release's own recipes, for the hosts that are created next. Returns their archives, one on each line.
+pub(super) fn seed_released_images(platform: &Platform, release: &str, images: &str) -> Result<String> {
     let source = tempfile::tempdir()?;
-    let unpack = format!("git archive {RELEASE} deploy/images tests/images | tar -x -C \"$0\"");
+    let unpack = format!("git archive {release} deploy/images tests/images | tar -x -C \"$0\"");
     succeeded(Command::new("sh").args(["-c", &unpack]).arg(source.path()).current_dir(checkout()?))?;
     // Other tests run the builder's images by these names.
     let script = source.path().join("tests/images/build");
     fs::write(&script, fs::read_to_string(&script)?.replace("muster-cache/", "muster-released/"))?;
     let mut build = Command::new(script);
-    build.arg("--archives").args(IMAGES.split(' ')).env("MUSTER_CACHE", &platform.testbed.config().cache_dir);
-    platform.testbed.seed(&succeeded(&mut build)?.lines().map(Path::new).collect::<Vec<_>>()).map(drop)
+    build.arg("--archives").args(images.split(' ')).env("MUSTER_CACHE", &platform.testbed.config().cache_dir);
+    let archives = succeeded(build.env("MUSTER_BIN_DIR", &platform.testbed.config().bin_dir))?;
+    platform.testbed.seed(&archives.lines().map(Path::new).collect::<Vec<_>>())?;
+    Ok(archives)
 }
 
 fn exec(platform: &Platform, service: &str, words: &[&str]) -> Result<String> {
@@ -111,8 +113,8 @@ fn restore(platform: &Platform, backups: &[Value]) -> Result<()> {
 
 fn update_images(platform: &Platform, spec: &str) -> Result<()> {
     let named = || {
-        let notices = platform.status()?.notices.join("\n");
-        anyhow::Ok([S3_UPDATE, "--upgrade-backups"].map(|command| notices.contains(command)))
+        let pending = platform.status()?.updates;
+        anyhow::Ok(["image", "backup-images"].map(|code| pending.iter().any(|update| update.code == code)))
     };
     ensure!(named()? == [true; 2], "status does not name both updates");
     platform.cli.run(&format!("--yes {S3_UPDATE}").split(' ').collect::<Vec<_>>())?;
@@ -129,7 +131,7 @@ fn update_images(platform: &Platform, spec: &str) -> Result<()> {
 }
 
 fn run(platform: &Platform) -> Result<Value> {
-    step("the images of 0.2.0", || seed_released_images(platform))?;
+    step("the images of 0.2.0", || seed_released_images(platform, RELEASE, IMAGES))?;
     let released =
         install_release(platform, &platform.testbed.config().cache_dir.join("programs").join(RELEASE))?;
     released.up()?;

@@ -2,6 +2,7 @@
 
 mod drills;
 pub mod engines;
+mod patch;
 mod site;
 
 use std::thread::sleep;
@@ -17,7 +18,7 @@ use crate::suite::{Scenario, Tier};
 
 pub const SITE: Scenario = Scenario {
     name: "real-kernel",
-    what: "a virtual machine with PostgreSQL's primary, a floating address and an app's volume: backups, drills, a reboot and a power cut",
+    what: "a virtual machine with PostgreSQL's primary, a floating address and an app's volume: backups, drills, a reboot, a power cut and `muster patch`",
     tier: Tier::Vm,
     // The virtual machine has no time for a coordinator beside this site.
     hosts: 4,

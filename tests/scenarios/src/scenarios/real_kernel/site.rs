@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::{PATIENCE, TIMINGS, drills, machine, move_primary, reboot, script};
+use super::{PATIENCE, TIMINGS, drills, machine, move_primary, patch, reboot, script};
 use crate::cases;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
@@ -41,7 +41,7 @@ pub fn run(platform: &Platform) -> Result<Value> {
     step("apply", || platform.apply(&spec))?;
     let site = Site::at(platform, address, Client::of_platform(platform)?)?;
     let trial = Trial { platform, host, address, site, spec };
-    let all: [(&str, &dyn Fn() -> Result<Value>); 11] = [
+    let all: [(&str, &dyn Fn() -> Result<Value>); 13] = [
         ("backup", &|| trial.backup()),
         ("memory-limit", &|| trial.memory_limit()),
         ("blocked-log", &|| trial.blocked_log()),
@@ -53,6 +53,8 @@ pub fn run(platform: &Platform) -> Result<Value> {
         ("hang-process", &|| drills::run(platform, "db", "hang-process", 20)),
         ("stop-docker", &|| drills::run(platform, "db", "stop-docker", 20)),
         ("stop-agent", &|| drills::run(platform, "db", "stop-agent", 20)),
+        ("patch", &|| trial.gather().and_then(|()| patch::installs(platform, &trial.site, &trial.spec))),
+        ("patch-broken", &|| patch::stops(platform, &trial.site, &trial.spec)),
     ];
     cases::run(&all)
 }
@@ -76,7 +78,14 @@ impl Trial<'_> {
             };
             let moved = each("cordon")
                 .and_then(|()| self.muster("service replace wiki/1"))
-                .and_then(|_| fresh_standby(self.platform, "wiki"));
+                .and_then(|_| self.site.app_host())
+                .and_then(|host| {
+                    if host.has_own_kernel() {
+                        Ok(())
+                    } else {
+                        fresh_standby(self.platform, "wiki").map(drop)
+                    }
+                });
             each("uncordon").and(moved)?;
         }
         move_primary(self.platform, "db")?;

@@ -1,6 +1,7 @@
 //! Certificates, secrets, TLS and isolation.
 
 pub mod audit_exposure;
+pub mod bundle;
 pub mod ca;
 pub mod certificates;
 pub mod container_isolation;

@@ -183,7 +183,7 @@ fn judge(search: Search, secrets: usize, begin: Instant) -> Result<Value> {
 }
 
 /// What the agents hold, unsealed with their own keys, and the keys themselves.
-fn of_hosts(platform: &Platform) -> Result<Vec<(String, Vec<u8>)>> {
+pub(super) fn of_hosts(platform: &Platform) -> Result<Vec<(String, Vec<u8>)>> {
     let mut all = BTreeSet::new();
     for host in platform.hosts()? {
         let state = host.var_lib().join("muster");

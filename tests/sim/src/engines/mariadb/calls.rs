@@ -131,7 +131,7 @@ impl Galera {
             self.plant == Some(Plant::PositionLies) && at == self.disks.values().filter_map(|d| d.at).min();
         let seqno = at.map_or(-1, |row| self.rows.seqno(row)) + if lies { 1_000 } else { 0 };
         let history = at.map_or_else(|| NO_HISTORY.to_owned(), |row| uuid(self.rows.history(row)));
-        match command.get(1).map_or("", String::as_str) {
+        match command.iter().skip_while(|word| *word != "supervisor").nth(1).map_or("", String::as_str) {
             "position" => yes(json!({
                 "data": disk.is_some(),
                 "uuid": history,
@@ -139,7 +139,7 @@ impl Galera {
                 "last_to_stop": disk.is_some_and(|disk| disk.last_to_stop),
             })
             .to_string()),
-            "mark" if command.get(2) == Some(&format!("{history}:{seqno}")) && at.is_some() => {
+            "mark" if command.last() == Some(&format!("{history}:{seqno}")) && at.is_some() => {
                 if let Some(disk) = self.disks.get_mut(&member) {
                     disk.mark = at.map(|at| (at, now));
                 }

@@ -10,15 +10,17 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use muster_model::view::FindingView;
 use serde_json::Value;
 
 pub use self::page::DOMAIN;
 use self::page::Servers;
 use self::reader::Reader;
-use super::provision::{seeded_testbed, share_context};
+use super::provision::{checkout, seeded_testbed, share_context};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::all_engines::platform::wait_whole;
+use crate::scenarios::backups::commands;
 use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::gateway::pebble::Pebble;
 use crate::suite::{Scenario, Tier};
@@ -106,7 +108,23 @@ fn rest(mut site: Site<'_>) -> Result<Value> {
     site.reader.follow("Restore")?;
     let notes = format!("{TWO_NOTES}third note\n");
     serves(&site.pebble, &site.hosts, &notes)?;
+    doctor(&site)?;
     disaster::run(site, &notes)
+}
+
+/// The findings are exactly those that the page lists.
+fn doctor(site: &Site<'_>) -> Result<()> {
+    wait_whole(site.platform)?;
+    commands::wait_for(site.platform, "db", "last_verified")?;
+    let output = site.reader.shell("muster -o json doctor").output()?;
+    let found: Vec<FindingView> = serde_json::from_slice(&output.stdout)?;
+    let page = fs::read_to_string(checkout()?.join("docs/getting-started/tutorial.md"))?;
+    let listed = page.lines().filter_map(|line| Some(line.strip_prefix("| `")?.split_once('`')?.0));
+    ensure!(
+        output.status.code() == Some(2) && found.iter().map(|it| it.code.as_str()).eq(listed),
+        "muster doctor: {found:#?}"
+    );
+    Ok(())
 }
 
 /// Does what the reader does in the provider's console, before and after the page's commands.

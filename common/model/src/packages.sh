@@ -1,0 +1,13 @@
+# shellcheck shell=sh
+# Prints what an upgrade of this host's packages would do, according to its present package lists. Changes nothing.
+if command -v apt-get >/dev/null; then
+    export LC_ALL=C
+    # Each `apt-get update` touches `partial`, even if no list has changed.
+    echo "Listed $(stat -c %Y /var/lib/apt/lists/partial 2>/dev/null || echo 0)"
+    # Debian creates the flag for a kernel only if unattended-upgrades is installed.
+    booted=$(sed -n 's/^btime //p' /proc/stat)
+    if [ -e /run/reboot-required ] || [ -n "$(find /boot/ -maxdepth 1 -name 'vmlinuz-*' -newerct "@$booted" 2>/dev/null)" ]; then
+        echo Reboot
+    fi
+    nice -n 19 apt-get -qq --simulate -o Dir::Cache::pkgcache= --with-new-pkgs upgrade </dev/null
+fi

@@ -1,0 +1,151 @@
+//! Pending updates, overdue patches, and the findings of `muster doctor`.
+
+use muster_model::image::pin::Content;
+use muster_model::image::query::{Build, Pin};
+use muster_model::packages::HostPackages;
+use muster_model::view::ProblemType;
+use muster_property::committed;
+use serde_json::json;
+
+use super::health::{running, status};
+use super::outages::fixture;
+use super::*;
+use crate::query::{bundle, readiness, updates};
+use crate::state::format::{FORMAT_5, decode_state, encode_state};
+use crate::state::notifications::NotifyChange;
+
+impl World {
+    pub(super) fn pending_updates(&self) -> String {
+        Vec::from_iter(
+            updates::pending(&self.state).iter().map(|it| format!("{} ({})", it.name(), it.terms())),
+        )
+        .join(", ")
+    }
+
+    pub(super) fn with_update(&self, name: &str) -> Arc<PlatformSpec> {
+        Arc::new(updates::take(&self.state, self.state.spec().unwrap(), &[name.to_owned()]).unwrap().spec)
+    }
+
+    pub(super) fn take_update(&mut self, name: &str) {
+        self.apply_spec(&self.with_update(name));
+    }
+
+    fn problems_of(&self, code: ProblemType) -> Vec<String> {
+        status(&self.state).problems.into_iter().filter(|it| it.code == code).map(|it| it.about).collect()
+    }
+
+    fn findings(&self) -> Vec<String> {
+        readiness::findings(&self.state, &status(&self.state))
+            .iter()
+            .map(|it| format!("{}/{}", it.code, it.about))
+            .collect()
+    }
+}
+
+#[test]
+fn a_vulnerable_image_is_a_problem_and_is_replaced_within_its_registry() {
+    let mut world =
+        running(FORMAT_5, json!({ "proxy": { "kind": "app", "image": "registry.example/traefik:3.7.8" } }));
+    assert_eq!(world.pending_updates(), "proxy/image (outage)");
+    world.take_update("proxy/image");
+    assert_eq!(world.problems_of(ProblemType::UpdatePending), ["proxy/image"], "its member still runs it");
+    world.run_for(Millis::seconds(30));
+    assert_eq!(world.state.services[&name("proxy")].spec.image(), Some("registry.example/traefik:v3.7"));
+    assert_eq!(world.pending_updates(), "");
+}
+
+/// A database with a build of Muster 0.3, and a host with a security update.
+fn unpatched() -> World {
+    let mut world =
+        running(FORMAT_5, json!({ "db": { "kind": "postgres", "version": "17", "defaults": 2 } }));
+    let content = Content::Local { fingerprint: "sha256:a".to_owned(), architecture: "amd64".to_owned() };
+    let pin = Pin { image: "muster/postgres:17".to_owned(), content };
+    world.must(CommandKind::PinImage {
+        service: name("db"),
+        revision: muster_model::ids::Revision(1),
+        replaces: None,
+        pin,
+    });
+    assert_eq!(world.pending_updates(), "", "a build that no host has reported is not outdated");
+    let (facts, at) =
+        (Arc::make_mut(&mut world.state.hosts.get_mut(&host_id(1)).unwrap().facts), world.state.at);
+    facts.builds.insert("a".to_owned(), Build { at, recipe: None });
+    facts.packages = Some(HostPackages { security: 2, reboot: false, since: Some(at), listed: at });
+    world
+}
+
+#[test]
+fn packages_and_images_become_due_with_age() {
+    let mut world = unpatched();
+    assert_eq!(world.pending_updates(), "db/postgres-time-zones (rolling restart)");
+    let due = [7, 2, 60].map(|days| {
+        world.state.at = world.state.at.after(Millis::days(days));
+        world.problems_of(ProblemType::PatchDue).len()
+    });
+    assert_eq!(due, [0, 1, 2]);
+}
+
+#[test]
+fn a_receiver_is_tested_until_its_secret_changes() {
+    let mut world = unpatched();
+    let mut spec = (**world.state.spec().unwrap()).clone();
+    spec.notify = serde_json::from_value(json!({ "chat": { "kind": "slack", "secret": "url" } })).unwrap();
+    world.apply_spec(&Arc::new(spec));
+    let is_untested = |world: &World| world.findings().contains(&"receiver-untested/chat".to_owned());
+    for replaces in [0, 1] {
+        world.run_for(Millis::seconds(1));
+        let secret = muster_model::spec::declared_secret(&name("url"));
+        world.must(CommandKind::PutSecret {
+            name: secret,
+            sealed: String::new(),
+            replaces,
+            certificate: None,
+        });
+        for error in [Some("503".to_owned()), None] {
+            assert!(is_untested(&world));
+            world.must(CommandKind::Notify(Box::new(NotifyChange::Delivery {
+                receiver: name("chat"),
+                done: None,
+                error,
+            })));
+        }
+        assert!(!is_untested(&world));
+    }
+    world.state.members.retain(|_, _| false);
+    let bytes = committed(&fixture("state-5-patching.json"), || encode_state(&world.state));
+    let state = decode_state(&bytes).unwrap();
+    assert!(
+        encode_state(&state) == bytes
+            && state.notifications.accepted.len() == 1
+            && state.hosts[&host_id(1)].facts.packages.is_some()
+    );
+}
+
+#[test]
+fn a_single_copy_without_a_backup_is_found() {
+    let apps = json!({
+        "web": { "kind": "app", "image": "web:1", "replicas": 3 },
+        "wiki": { "kind": "app", "image": "wiki:1", "volumes": [{ "name": "data", "path": "/data" }] },
+    });
+    let mut found = running(FORMAT_5, apps).findings();
+    found.retain(|finding| !finding.ends_with("/demo"));
+    assert_eq!(found, ["host-loss/wiki", "no-backup/wiki"]);
+}
+
+#[test]
+fn a_bundle_has_neither_stored_nor_literal_secrets_nor_log_lines() {
+    let world = running(
+        FORMAT_5,
+        json!({ "web": { "kind": "app", "image": "web:1", "env": { "COLOR": "planted-1" } } }),
+    );
+    let mut view = status(&world.state);
+    let member = &mut view.services[0].members[0];
+    member.detail = "the probe got planted-1 and planted-2".to_owned();
+    member.failure = serde_json::from_value(json!({ "cause": "not_ready", "log": ["planted-3"] })).unwrap();
+    let text = bundle::documents(&world.state, &view, &["planted-2\n"]).to_string();
+    assert!(
+        !text.contains("planted")
+            && ["the probe got", "not_ready", "web:1"].iter().all(|it| text.contains(it)),
+        "{text}"
+    );
+}

@@ -1,0 +1,1 @@
+"""Creates replicas, and maintains the WAL limit and the logical slots."""

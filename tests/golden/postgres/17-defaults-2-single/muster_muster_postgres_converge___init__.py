@@ -1,0 +1,1 @@
+"""Creates the users, databases, extensions and dynamic settings of the spec."""

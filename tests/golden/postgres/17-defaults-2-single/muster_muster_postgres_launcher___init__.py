@@ -1,0 +1,1 @@
+"""Runs Patroni with Muster's extensions."""
