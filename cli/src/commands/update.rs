@@ -28,6 +28,7 @@ const REPORTED: Duration = Duration::from_secs(30);
 
 pub async fn run(app: &App, args: &UpdateArgs) -> Result<Exit> {
     let (client, console) = (app.client()?, &app.console);
+    super::upgrade::require_done(&client).await?;
     let mut view = client.status(PATIENCE).await?;
     require_known(&view, &args.names)?;
     let is_taken = |it: &&UpdateView| {

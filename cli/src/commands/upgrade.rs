@@ -6,9 +6,10 @@ use serde::Serialize;
 
 use super::coordinator;
 use crate::app::App;
-use crate::client::PATIENCE;
+use crate::client::{Client, PATIENCE};
 use crate::exit::{Exit, Failure};
 use crate::output::{Paint, Table, Tone, clean};
+use crate::provision::elf::version_numbers;
 
 const AGENT: &str = "muster-agent";
 const COORDINATOR: &str = "muster-coordinator";
@@ -46,6 +47,20 @@ pub async fn run(app: &App, to: &str, back: bool) -> Result<Exit> {
         app.console.note(format!("{} is down; its last reported version is shown", host.name));
     }
     Ok(if steps.is_empty() { Exit::Ok } else { Exit::Changes })
+}
+
+/// An older coordinator would report that nothing is pending, because it does not know this version's fixes.
+pub(super) async fn require_done(client: &Client) -> Result<()> {
+    let (own, group) = (env!("CARGO_PKG_VERSION"), coordinator::fetch(client).await?);
+    let mut versions = group.coordinators.iter().filter_map(|one| one.version.as_deref());
+    let Some(older) = versions.find(|version| version_numbers(version) < version_numbers(own)) else {
+        return Ok(());
+    };
+    let message = format!("a coordinator runs Muster {}, and this command needs {own}", clean(older));
+    Err(Failure::new(Exit::Refused, message)
+        .code("upgrade-required")
+        .hint("run `muster upgrade --ssh` first")
+        .into())
 }
 
 /// Each coordinator is away for a moment: all others must be there meanwhile.

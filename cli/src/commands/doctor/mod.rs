@@ -16,8 +16,9 @@ pub async fn run(app: &App, args: &DoctorArgs) -> Result<Exit> {
     if let Some(file) = &args.bundle {
         return Box::pin(bundle::write(app, file)).await;
     }
-    let reply =
-        app.client()?.call(PATIENCE, async |mut control| control.doctor(DoctorRequest {}).await).await?;
+    let client = app.client()?;
+    super::upgrade::require_done(&client).await?;
+    let reply = client.call(PATIENCE, async |mut control| control.doctor(DoctorRequest {}).await).await?;
     let mut found: Vec<FindingView> = decode(&reply)?;
     let ignored =
         found.extract_if(.., |it| args.ignore.contains(&it.code) || args.ignore.contains(&name(it))).count();

@@ -39,6 +39,7 @@ pub async fn run(app: &App, args: &PatchArgs) -> Result<Exit> {
 impl Patch<'_> {
     async fn all(&self, report: &mut Report) -> Result<()> {
         let Self { app, args, client, .. } = self;
+        super::upgrade::require_done(client).await?;
         if !args.check {
             maintenance::require_healthy(app, client, "see `muster status`").await?;
         }

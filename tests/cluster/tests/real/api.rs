@@ -16,7 +16,9 @@ const SPEC: &str = "muster: 1\nplatform: shop\nnotify: { team: { kind: slack, se
   db: { kind: postgres, version: 15, mode: ha }
   edge: { kind: gateway }
   web: { kind: app, image: 'muster/busybox:1.35', routes: [{ host: shop.test, port: 80 }] }\n";
-const COMMANDS: [(&str, &str); 20] = [
+const COMMANDS: [(&str, &str); 22] = [
+    ("doctor", ""),
+    ("update", "--check"),
     ("status", ""),
     ("ps", ""),
     ("host-ls", ""),
@@ -113,6 +115,9 @@ async fn responses(cluster: &Cluster) -> Vec<(String, Vec<u8>)> {
     add("History", &call!(history, HistoryRequest { service: "web" }).json);
     add("LiveSpec", &call!(live_spec, LiveSpecRequest {}).json);
     add("Registries", &call!(registries, RegistriesRequest {}).json);
+    add("Doctor", &call!(doctor, DoctorRequest {}).json);
+    add("Bundle", &call!(bundle, DoctorRequest {}).json);
+    add("TakeUpdates", &call!(take_updates, TakeUpdatesRequest { dry_run: true }).json);
     add("Net", &call!(net, NetRequest {}).json);
     add("TestNotify", &call!(test_notify, TestNotifyRequest {}).json);
     for (name, mut stream) in
@@ -150,10 +155,10 @@ async fn responses_and_json_output_match_the_schema() {
             .unwrap()
             .keys()
             .filter(|name| name.contains('.') && !checked.contains(name));
-        // These need a running database, or an agent with kept data.
+        // These need a running database, or an agent with images or kept data.
         assert_eq!(
             Vec::from_iter(unchecked),
-            ["cli.data-files", "rpc.PlanUpgrade", "rpc.ReadData.list", "rpc.Tunnel.opened"]
+            ["cli.data-files", "rpc.OwnImages", "rpc.PlanUpgrade", "rpc.ReadData.list", "rpc.Tunnel.opened"]
         );
     }))
     .await;

@@ -49,6 +49,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     super::tutorial::TUTORIAL,
     super::tutorial::DEPLOYS,
+    super::tutorial::DOCTOR,
 ];
 
 const BINARIES: [&str; 4] = ["muster", "muster-agent", "muster-coordinator", "muster-writer"];

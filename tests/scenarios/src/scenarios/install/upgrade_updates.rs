@@ -19,13 +19,12 @@ use crate::scenarios::backups::commands;
 use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::bulk_load::sql;
-use crate::scenarios::security::bundle;
 use crate::scenarios::waiting::site::WIKI;
 use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "upgrade-updates",
-    what: "a platform of 0.3.0 is upgraded without a restart, and `muster update` empties its list under writes; its bundle has no secret",
+    what: "a platform of 0.3.0 is upgraded without a restart, and `muster update` empties its list under writes",
     tier: Tier::Full,
     hosts: 3,
     images: &["mariadb-11", "traefik"],
@@ -97,18 +96,17 @@ fn run(platform: &Platform) -> Result<Value> {
     })?;
     step("muster update", || project.admin("update", 0, "No updates are pending."))?;
     let writes = end(writers, &[])?;
-    println!("    {writes}");
     step("the updates are in effect, and the old file reverts none", || {
         sql(platform, "db", "SET timezone = 'US/Eastern'")?;
         commands::verify(platform, "db")?;
         project.admin("plan platform.yaml", 0, "")
     })?;
-    step("muster doctor --bundle", || bundle::has_no_secret(platform, &repository, &spec))?;
     Ok(writes)
 }
 
 fn upgrade(project: &Project<'_>) -> Result<()> {
     let (platform, hosts) = (project.platform, project.platform.hosts()?);
+    project.admin("update --check", 3, "muster upgrade")?;
     let before = all_starts(&hosts)?;
     let mut command = platform.cli.command(&["--yes", "upgrade", "--ssh"]);
     command.args(hosts.iter().map(|host| format!("root@{}", host.address())));

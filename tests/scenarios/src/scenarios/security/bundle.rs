@@ -18,11 +18,13 @@ use crate::scenarios::install::provision::succeeded;
 /// Each planted value contains it.
 const MARK: &str = "planted-secret";
 
-/// Leaves the platform without a quorum.
+/// `spec` is the tutorial's. Leaves the platform without a quorum.
 pub fn has_no_secret(platform: &Platform, repository: &Repository, spec: &str) -> Result<()> {
     let directory = tempfile::tempdir()?;
     plant(platform, spec)?;
     let mut secrets = of_hosts(platform)?;
+    // The access key of the tests is an ordinary word.
+    secrets.retain(|(name, _)| !name.ends_with("backup-access-key"));
     secrets.push((MARK.to_owned(), MARK.into()));
     for name in ["secret-key", "passphrase"] {
         secrets.push((name.to_owned(), fs::read_to_string(repository.file(name))?.trim().into()));
@@ -74,13 +76,16 @@ pub fn has_no_secret(platform: &Platform, repository: &Repository, spec: &str) -
 /// Adds a receiver that fails, a registry login, and an app that prints its secrets and crashes.
 fn plant(platform: &Platform, spec: &str) -> Result<()> {
     let app = json!({
-        "kind": "app", "image": "muster/busybox:1.35", "networks": ["dbnet"], "uses": ["db"],
+        "kind": "app", "image": "muster/busybox:1.35", "networks": ["dbnet"], "uses": [{ "service": "db", "database": "leaky" }],
         "command": ["sh", "-c", "cat /key; echo $0 $COLOR; echo $OUTSIDE $MADE | base64; echo $URL | base64; exit 7", format!("{MARK}-argument")],
-        "env": { "COLOR": format!("{MARK}-literal"), "OUTSIDE": "${secret:outside}", "MADE": "${secret:made}", "URL": "${uses:db.url}" },
+        "env": { "COLOR": format!("{MARK}-literal"), "OUTSIDE": "${secret:outside}", "MADE": "${secret:django-key}", "URL": "${uses:db.url}" },
         "files": [{ "path": "/key", "content": format!("{MARK}-file\n") }],
     });
-    let spec = spec.replacen("services:\n", &format!("services:\n  leaky: {app}\n"), 1)
-        + "secrets: { outside: { external: true }, made: { generate: 16 } }\nnotify: { hook: { kind: webhook, secret: hook } }\n";
+    let spec = spec.replacen(
+        "\nsecrets:\n",
+        &format!("\n  leaky: {app}\nsecrets:\n  outside: {{ external: true }}\n"),
+        1,
+    ) + "notify: { hook: { kind: webhook, secret: hook } }\n";
     let host = platform.hosts()?[0].address();
     for (name, value) in
         [("outside", format!("{MARK}-external")), ("hook", format!("http://{host}:9/{MARK}-url"))]

@@ -23,6 +23,7 @@ use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::backups::commands;
 use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::gateway::pebble::Pebble;
+use crate::scenarios::security::bundle;
 use crate::suite::{Scenario, Tier};
 
 pub const TUTORIAL: Scenario = Scenario {
@@ -41,6 +42,13 @@ pub const DEPLOYS: Scenario = Scenario {
     what: "twenty deploys of the tutorial's app under load, five of them broken, fail no request and leave few images",
     images: &["traefik"],
     act: |platform| with_app(platform, deploys::run),
+    ..TUTORIAL
+};
+
+pub const DOCTOR: Scenario = Scenario {
+    name: "tutorial-doctor",
+    what: "`muster doctor` names what the tutorial leaves out, and its bundle has no planted secret, with or without a quorum",
+    act: |platform| with_app(platform, doctor),
     ..TUTORIAL
 };
 
@@ -108,12 +116,13 @@ fn rest(mut site: Site<'_>) -> Result<Value> {
     site.reader.follow("Restore")?;
     let notes = format!("{TWO_NOTES}third note\n");
     serves(&site.pebble, &site.hosts, &notes)?;
-    doctor(&site)?;
     disaster::run(site, &notes)
 }
 
 /// The findings are exactly those that the page lists.
-fn doctor(site: &Site<'_>) -> Result<()> {
+fn doctor(mut site: Site<'_>) -> Result<Value> {
+    site.reader.skip_to("Back up");
+    site.back_up()?;
     wait_whole(site.platform)?;
     commands::wait_for(site.platform, "db", "last_verified")?;
     let output = site.reader.shell("muster -o json doctor").output()?;
@@ -124,7 +133,9 @@ fn doctor(site: &Site<'_>) -> Result<()> {
         output.status.code() == Some(2) && found.iter().map(|it| it.code.as_str()).eq(listed),
         "muster doctor: {found:#?}"
     );
-    Ok(())
+    let spec = fs::read_to_string(site.reader.file("platform.yaml"))?;
+    step("muster doctor --bundle", || bundle::has_no_secret(site.platform, &site.repository, &spec))?;
+    Ok(found.into_iter().map(|finding| finding.code).collect())
 }
 
 /// Does what the reader does in the provider's console, before and after the page's commands.
