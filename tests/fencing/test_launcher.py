@@ -1,4 +1,5 @@
 """The extensions of Patroni. Each test also runs without them, where it shows the loss or the cost that they prevent."""
+import socket
 import subprocess
 import time
 
@@ -26,6 +27,17 @@ class Extended(Cluster):
         wait("its decision", lambda: "not promoting" in self.standby.logs() or self.standby.is_primary(), 60)
         time.sleep(3)
         self.assertEqual((self.standby.is_primary(), self.standby.rows()), (not self.is_extended, set()))
+
+    def test_a_health_check_that_timed_out_in_the_queue(self) -> None:
+        *idle, check = (self.enterContext(socket.create_connection((self.host, self.leader.rest_port), 10)) for _ in range(6))
+        check.sendall(b"GET /patroni HTTP/1.0\r\n\r\n")
+        check.shutdown(socket.SHUT_WR)
+        # Meanwhile, the other connections occupy all five threads.
+        time.sleep(1)
+        for connection in idle:
+            connection.close()
+        self.assertEqual(check.recv(4), b"" if self.is_extended else b"HTTP")
+        self.assertEqual(self.leader.get("/patroni")["role"], "primary")
 
     def test_a_primary_that_cannot_write_and_loses_its_standby(self) -> None:
         docker("exec", self.leader.container, "chmod", "u-w", self.leader.sql("SHOW data_directory"))

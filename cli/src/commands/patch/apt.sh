@@ -3,7 +3,7 @@
 trap '' HUP INT
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 log=/var/log/muster-patch.log
-apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold -o Acquire::Retries=3 "$@"; }
+apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold -o Dpkg::Use-Pty=0 -o Acquire::Retries=3 "$@"; }
 
 step() {
     echo "== $(date -u +%FT%TZ) $1"
