@@ -62,7 +62,7 @@ const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
     ("upgrade-ssh", "it runs this version"),
     ("upgrade-release", "a host has failed, and its repository is gone"),
     ("upgrade-updates", "its repository is gone"),
-    ("tutorial-doctor", "its coordinators are stopped"),
+    ("tutorial-doctor", "its ACME server and its repository are gone"),
     ("tour", "its ACME server is gone"),
     ("tutorial-deploys", "its ACME server is gone"),
     ("tutorial", "its ACME server and its repository are gone"),

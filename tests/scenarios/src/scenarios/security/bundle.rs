@@ -18,7 +18,7 @@ use crate::scenarios::install::provision::succeeded;
 /// Each planted value contains it.
 const MARK: &str = "planted-secret";
 
-/// `spec` is the tutorial's. Leaves the platform without a quorum.
+/// `spec` is the tutorial's.
 pub fn has_no_secret(platform: &Platform, repository: &Repository, spec: &str) -> Result<()> {
     let directory = tempfile::tempdir()?;
     plant(platform, spec)?;
@@ -70,7 +70,10 @@ pub fn has_no_secret(platform: &Platform, repository: &Repository, spec: &str) -
     hosts[..2].iter().try_for_each(|host| host.unit_stop("muster-coordinator"))?;
     search("no-quorum", &["hosts/h1.txt", "reachable_hosts", "\"exit_code\": 7"])?;
     hosts[2].unit_stop("muster-coordinator")?;
-    search("no-coordinator", &["muster-leaky-1", "the coordinators' state is missing"])
+    search("no-coordinator", &["muster-leaky-1", "the coordinators' state is missing"])?;
+    hosts.iter().try_for_each(|host| host.unit_start("muster-coordinator"))?;
+    wait("a quorum", SOON, || platform.status())?;
+    platform.cli.run(&["--yes", "service", "remove", "leaky", "--destroy-data"]).map(drop)
 }
 
 /// Adds a receiver that fails, a registry login, and an app that prints its secrets and crashes.
