@@ -35,6 +35,9 @@ const APART_BYTES: u64 = 256 << 20;
 
 /// Longest name of a container inside, bytes.
 const HOSTNAME_LEN_MAX: usize = 63;
+/// For PostgreSQL, MariaDB and S3. With an equal share, a primary on a small host fails its health checks while the agent
+/// and Docker load an image. With cgroup v2, this is 3 to 5 times the default weight.
+const ENGINE_CPU_SHARES: i64 = 8_192;
 
 /// Where a member's things are on the host.
 #[derive(Debug, Clone)]
@@ -92,6 +95,7 @@ pub fn container(plan: &HostPlan, member: &MemberPlan, places: &Places, first: b
         mounts: mounts(member, places),
         tmpfs,
         limits: rendered.limits.clone(),
+        cpu_shares: rendered.system_id.as_ref().map(|_| ENGINE_CPU_SHARES),
         capabilities: rendered.capabilities.clone(),
         addresses: member.addresses.iter().map(|a| (a.network.clone(), a.address)).collect(),
         asks_agent: file_of_names(member).is_some(),

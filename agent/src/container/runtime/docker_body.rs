@@ -65,6 +65,7 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
         // The same as memory: no swap on top.
         memory_swap: bytes(limits.memory_bytes),
         nano_cpus: Some(i64::from(limits.cpu_millis) * 1_000_000),
+        cpu_shares: container.cpu_shares,
         pids_limit: Some(i64::from(limits.pids)),
         shm_size: bytes(limits.shm_bytes),
         ulimits: Some(ulimits(container)),

@@ -84,6 +84,8 @@ pub struct NewContainer {
     pub tmpfs: BTreeMap<String, u64>,
     /// Limits.
     pub limits: Limits,
+    /// Its relative CPU time on a busy host; absent for Docker's default of 1024.
+    pub cpu_shares: Option<i64>,
     /// Capabilities added to none.
     pub capabilities: Vec<String>,
     /// Networks with fixed addresses; none = no network at all.
