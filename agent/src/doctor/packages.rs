@@ -28,34 +28,44 @@ const RECORD: &str = "packages-pending";
 /// Never.
 pub async fn repeat(shared: Arc<Shared>, state: PathBuf, group: TaskGroup) -> Result<(), Infallible> {
     let work = async {
-        let mut checked = None;
+        let (mut checked, mut failed) = (None, None);
         loop {
             // After a boot, the members start first.
             sleep(PERIOD).await;
             let modified = || INPUTS.map(|path| fs::metadata(path).and_then(|it| it.modified()).ok());
             let inputs = tokio::task::spawn_blocking(modified).await.ok();
-            if std::mem::replace(&mut checked, inputs) != inputs {
-                let packages = check(state.join(RECORD), shared.clock.now()).await;
-                shared.state().facts.packages = packages;
-                shared.changed.notify_one();
+            if checked == inputs {
+                continue;
             }
+            let packages = match check(state.join(RECORD), shared.clock.now()).await {
+                Ok(packages) => packages,
+                // apt also fails in the middle of an upgrade.
+                Err(_) if std::mem::replace(&mut failed, inputs) != inputs => continue,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot list the pending package updates");
+                    Some(HostPackages::default())
+                }
+            };
+            checked = inputs;
+            shared.state().facts.packages = packages;
+            shared.changed.notify_one();
         }
     };
     group.token().run_until_cancelled(work).await;
     Ok(())
 }
 
-async fn check(record: PathBuf, now: Timestamp) -> Option<HostPackages> {
+/// Absent for a host without apt.
+async fn check(record: PathBuf, now: Timestamp) -> anyhow::Result<Option<HostPackages>> {
     let output = Command::new("sh").args(["-c", SIMULATE_UPGRADE]).kill_on_drop(true).output();
-    let output = timeout(LIMIT, output).await.ok()?.ok()?;
-    if !output.status.success() {
-        tracing::warn!(error = %String::from_utf8_lossy(&output.stderr), "cannot list the pending package updates");
-        return None;
-    }
-    let summary = Upgrade::parse(&String::from_utf8_lossy(&output.stdout))?.summary;
+    let output = timeout(LIMIT, output).await??;
+    anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let Some(Upgrade { summary, .. }) = Upgrade::parse(&String::from_utf8_lossy(&output.stdout)) else {
+        return Ok(None);
+    };
     let is_pending = summary.security > 0 || summary.reboot;
-    let since = tokio::task::spawn_blocking(move || pending_since(&record, is_pending, now)).await.ok()?;
-    Some(HostPackages { since, ..summary })
+    let since = tokio::task::spawn_blocking(move || pending_since(&record, is_pending, now)).await?;
+    Ok(Some(HostPackages { since, ..summary }))
 }
 
 /// A lost record only delays the notice.

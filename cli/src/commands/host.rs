@@ -104,7 +104,8 @@ fn details(host: &HostView) -> String {
     }
     if let Some(packages) = &host.facts.packages {
         let reboot = if packages.reboot { "; a reboot is required" } else { "" };
-        text.push_str(&format!("apt     security updates pending: {}{reboot}\n", packages.security));
+        let count = if packages.listed.0 == 0 { "unknown".to_owned() } else { packages.security.to_string() };
+        text.push_str(&format!("apt     security updates pending: {count}{reboot}\n"));
     }
     for image in &host.facts.images {
         text.push_str(&format!("image   {}\n", clean(image)));

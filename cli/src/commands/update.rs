@@ -30,7 +30,7 @@ pub async fn run(app: &App, args: &UpdateArgs) -> Result<Exit> {
     let (client, console) = (app.client()?, &app.console);
     super::upgrade::require_done(&client).await?;
     let mut view = client.status(PATIENCE).await?;
-    require_known(&view, &args.names)?;
+    require_known(&client, &view, &args.names).await?;
     let is_taken = |it: &&UpdateView| {
         is_selected(it, &args.names) && (!it.irreversible || args.names.contains(&it.name()))
     };
@@ -66,19 +66,12 @@ fn is_selected(update: &UpdateView, names: &[String]) -> bool {
 }
 
 /// A name that selects nothing was either taken already, or is mistyped.
-fn require_known(view: &PlatformView, names: &[String]) -> Result<(), Failure> {
-    let pending = Vec::from_iter(view.updates.iter().map(UpdateView::name));
-    let known = || pending.iter().flat_map(|name| name.split('/').chain([name.as_str()]));
+async fn require_known(client: &Client, view: &PlatformView, names: &[String]) -> Result<()> {
     let is_service = |name: &str| view.services.iter().any(|service| service.name.as_str() == name);
-    for name in names.iter().filter(|name| !is_service(name) && known().all(|known| known != *name)) {
-        if let Some(near) = muster_spec::nearest(name, known()) {
-            let message = format!("no update `{name}` is pending");
-            return Err(Failure::new(Exit::Error, message)
-                .code("not-found")
-                .hint(format!("did you mean `{near}`?")));
-        }
-    }
-    Ok(())
+    let is_pending =
+        |name: &String| view.updates.iter().any(|it| is_selected(it, std::slice::from_ref(name)));
+    let others = Vec::from_iter(names.iter().filter(|name| !is_service(name) && !is_pending(name)).cloned());
+    if others.is_empty() { Ok(()) } else { request(client, &others, &Pins::new(), true).await.map(drop) }
 }
 
 /// Reloads come first, because some prevent the loss of data in a restart. The backup images follow, so that the rollouts are
@@ -250,16 +243,5 @@ mod tests {
             .into_iter()
             .map(|(_, group)| Vec::from_iter(group.iter().map(|it| it.code.as_str())).join(" "));
         assert_eq!(Vec::from_iter(codes), ["replay", "images", "zones recovery", "repair"]);
-    }
-
-    #[test]
-    fn a_mistyped_name_is_an_error_and_a_finished_one_is_not() {
-        let updates = vec![update("pg-main", "defaults-2", Severity::Normal, Cost::Reload)];
-        let view = PlatformView { updates, ..sample::platform() };
-        let is_accepted = |name: &str| require_known(&view, &[name.to_owned()]).is_ok();
-        assert_eq!(
-            ["pg-main", "defaults-2", "pg-main/postgres-recovery", "pg-main/default-2"].map(is_accepted),
-            [true, true, true, false]
-        );
     }
 }

@@ -25,18 +25,18 @@ const LAST_LINES: usize = 15;
 
 /// The architecture of this machine's Docker Engine; absent if none for Linux responds.
 pub async fn architecture() -> Option<String> {
-    query("version", "{{.Server.Os}}/{{.Server.Arch}}").await?.strip_prefix("linux/").map(str::to_owned)
+    query(&["version"], "{{.Server.Os}}/{{.Server.Arch}}").await?.strip_prefix("linux/").map(str::to_owned)
 }
 
 /// How many builds it runs at a time: one for each 2 GiB of its memory, and three at most.
 pub async fn concurrency() -> usize {
-    let bytes = query("info", "{{.MemTotal}}").await.and_then(|text| text.parse::<usize>().ok());
+    let bytes = query(&["info"], "{{.MemTotal}}").await.and_then(|text| text.parse::<usize>().ok());
     bytes.unwrap_or(0).div_ceil(2 << 30).clamp(1, 3)
 }
 
-async fn query(command: &str, format: &str) -> Option<String> {
+async fn query(command: &[&str], format: &str) -> Option<String> {
     let mut docker = Command::new("docker");
-    docker.args([command, "--format", format]).stdin(Stdio::null()).kill_on_drop(true);
+    docker.args(command).args(["--format", format]).stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(RESPONSE, docker.output()).await.ok()?.ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
@@ -79,6 +79,19 @@ pub async fn build(console: &Console, recipe: &Recipe, options: &ImageBuild) -> 
         build_one(console, parent, &parent.options(options)).await?;
     }
     build_one(console, recipe, &recipe.options(options)).await
+}
+
+/// The id of the image with this name.
+pub async fn image_id(image: &str) -> Option<String> {
+    query(&["image", "inspect", image], "{{.Id}}").await
+}
+
+/// Returns a name to an earlier image, or removes it. Does nothing without Docker.
+pub async fn reset_tag(image: &str, id: Option<&str>) {
+    match id {
+        Some(id) if succeeds(&["tag", id, image]).await => {}
+        _ => drop(succeeds(&["rmi", image]).await),
+    }
 }
 
 async fn has(image: &str) -> bool {

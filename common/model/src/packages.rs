@@ -33,7 +33,7 @@ pub struct HostPackages {
     pub reboot: bool,
     /// Since when security updates or a reboot have been pending.
     pub since: Option<Timestamp>,
-    /// When the package lists were last refreshed; 0 if never.
+    /// When the package lists were last refreshed; 0 if never, or if apt fails.
     pub listed: Timestamp,
 }
 

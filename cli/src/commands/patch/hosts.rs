@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::Patch;
 use super::report::{Item, Outcome, Report};
 use crate::client::WATCHING;
-use crate::commands::{host, maintenance};
+use crate::commands::{coordinator, host, maintenance};
 use crate::exit::{self, Exit, Failure};
 use crate::pages;
 use crate::provision::machines::{self, Machine};
@@ -28,17 +28,25 @@ impl Patch<'_> {
     ) -> Result<Vec<(usize, Machine)>> {
         let (console, ssh) =
             (&self.app.console, (self.args.ssh.as_slice(), self.args.connection.ssh_config.as_deref()));
-        let mut machines = machines::connect(self.app, &self.client, ssh, hosts, &[]).await?;
-        machines.retain(|machine| hosts.iter().any(|host| host.name == machine.name));
+        let wants_all = self.args.only.is_empty() || self.args.only.iter().any(|name| name == "hosts");
+        let coordinators =
+            if wants_all { coordinator::fetch(&self.client).await?.coordinators } else { Vec::new() };
+        let mut machines = machines::connect(self.app, &self.client, ssh, hosts, &coordinators).await?;
+        machines.retain(|machine| wants_all || hosts.iter().any(|host| host.name == machine.name));
         let found = provision::all(join_all(machines.iter().map(refresh)).await)?;
         let mut found = Vec::from_iter(machines.into_iter().zip(found));
         // A package that has failed on one host must succeed there before another gets it.
         found.sort_by_key(|(_, upgrade)| !upgrade.as_ref().is_some_and(|it| it.unfinished));
         let mut due = Vec::new();
         for (machine, upgrade) in found {
-            let is_here =
-                hosts.iter().any(|host| host.name == machine.name && maintenance::is_this_machine(host));
-            let item = item(&machine.name, upgrade, is_here);
+            let obstacle = match hosts.iter().find(|host| host.name == machine.name) {
+                Some(host) => maintenance::is_this_machine(host)
+                    .then_some("this command runs on it; patch it from another machine"),
+                None => {
+                    Some("it runs only a coordinator; upgrade it manually while the others are reachable")
+                }
+            };
+            let item = item(&machine.name, upgrade, obstacle);
             if !item.packages.is_empty() {
                 console.note(pages::package_changes(
                     &format!("Host {}", item.name),
@@ -61,8 +69,10 @@ impl Patch<'_> {
         }
         self.wait_until_healthy(name).await?;
         let was = host::find(&client.status(WATCHING).await?, name)?.scheduling;
+        self.in_maintenance.set(Some((name.clone(), was)));
         match host::set(client, name, "maintenance", self.args.accept_outage).await {
             Err(refusal) if exit::of(&refusal) == Exit::Refused => {
+                self.in_maintenance.take();
                 item.set(Outcome::Skipped, exit::describe(&refusal));
                 return Ok(());
             }
@@ -70,8 +80,7 @@ impl Patch<'_> {
         };
         item.result = Outcome::Failed;
         let upgraded = Box::pin(self.upgrade(machine)).await;
-        // Also after a failure: in maintenance, its members would be neither restarted nor replaced, and nobody would be notified.
-        maintenance::leave(client, name, was).await?;
+        self.end_maintenance().await?;
         let outcome = upgraded.map_err(|error| {
             Failure::new(Exit::Paused, exit::describe(&error))
                 .code("host-upgrade-failed")
@@ -80,6 +89,15 @@ impl Patch<'_> {
         self.wait_until_healthy(name).await?;
         item.set(outcome, "");
         Ok(())
+    }
+
+    /// Also after a failure: in maintenance, members are neither restarted nor replaced, and nobody is notified.
+    pub(super) async fn end_maintenance(&self) -> Result<()> {
+        let Some((name, was)) = self.in_maintenance.take() else { return Ok(()) };
+        let left = maintenance::leave(&self.client, &name, was).await;
+        left.with_context(|| {
+            format!("{name} stays in maintenance until you run `muster host uncordon {name}`")
+        })
     }
 
     async fn upgrade(&self, machine: &Machine) -> Result<Outcome> {
@@ -106,7 +124,7 @@ impl Patch<'_> {
     }
 }
 
-fn item(name: &Name, upgrade: Option<Upgrade>, is_here: bool) -> Item {
+fn item(name: &Name, upgrade: Option<Upgrade>, obstacle: Option<&str>) -> Item {
     let (result, detail) = match &upgrade {
         None => (
             Outcome::Skipped,
@@ -115,9 +133,7 @@ fn item(name: &Name, upgrade: Option<Upgrade>, is_here: bool) -> Item {
         Some(it) if it.changes.is_empty() && !it.unfinished && !it.summary.reboot => {
             (Outcome::Current, String::new())
         }
-        Some(_) if is_here => {
-            (Outcome::Skipped, "this command runs on it; patch it from another machine".to_owned())
-        }
+        Some(_) if obstacle.is_some() => (Outcome::Skipped, obstacle.unwrap_or_default().to_owned()),
         Some(it) if it.unfinished => (Outcome::Pending, "an earlier upgrade did not finish".to_owned()),
         Some(Upgrade { summary, .. }) => {
             let reboot = if summary.reboot { "; a reboot is required" } else { "" };
@@ -169,7 +185,9 @@ mod tests {
 
     #[test]
     fn a_host_that_cannot_be_patched_does_not_count_as_current() {
-        let result = |output, is_here| item(&sample::name("h1"), Upgrade::parse(output), is_here).result;
+        let result = |output, is_here: bool| {
+            item(&sample::name("h1"), Upgrade::parse(output), is_here.then_some("here")).result
+        };
         assert!(
             result("", false) == Outcome::Skipped && result("Listed 0\nReboot", true) == Outcome::Skipped
         );

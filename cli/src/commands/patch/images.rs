@@ -1,6 +1,7 @@
 //! Rebuilds the images in use, and rolls out those that have changed.
 
 use anyhow::{Context as _, Result};
+use futures::future::join_all;
 use muster_model::time::Timestamp;
 use muster_model::view::{BuildView, Cost, Liveness, OwnImageView, ServiceView};
 
@@ -11,7 +12,7 @@ use crate::commands::update;
 use crate::exit::{self, Exit, Failure};
 use crate::images::build::Builder;
 use crate::images::recipes::{self, Recipe};
-use crate::images::{lookup, rebuild};
+use crate::images::{docker, lookup, rebuild};
 use crate::pages;
 
 /// What is known without a build.
@@ -30,6 +31,7 @@ impl Patch<'_> {
     /// `items` has one entry for each of `images`.
     pub(super) async fn patch_images(&self, images: &[OwnImageView], items: &mut [Item]) -> Result<()> {
         let recipes = self.recipes(images, items).await?;
+        let local = join_all(recipes.iter().map(|recipe| docker::image_id(recipe.image()))).await;
         let result = Box::pin(self.build_and_roll_out(&recipes, items)).await;
         // A new service must not get a build that none has run.
         let is_unused = |image: &str| {
@@ -37,6 +39,9 @@ impl Patch<'_> {
             is_among(&recipes, image)
                 && users.all(|item| !matches!(item.result, Outcome::Updated | Outcome::Failed))
         };
+        for (recipe, id) in recipes.iter().zip(local).filter(|(recipe, _)| is_unused(recipe.image())) {
+            docker::reset_tag(recipe.image(), id.as_deref()).await;
+        }
         let restored = async {
             for view in rebuild::in_use(&self.client).await?.iter().filter(|view| is_unused(&view.image)) {
                 update::request(&self.client, &[], &rebuild::pin(view, &view.pinned), false).await?;

@@ -4,11 +4,12 @@ mod hosts;
 mod images;
 mod report;
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::Result;
 use muster_model::ids::Name;
-use muster_model::view::{HostView, OwnImageView};
+use muster_model::view::{HostView, OwnImageView, Scheduling};
 
 use self::report::Report;
 use super::maintenance;
@@ -18,6 +19,7 @@ use crate::ask::Care;
 use crate::client::{Client, PATIENCE};
 use crate::exit::{Exit, Failure};
 use crate::images::{rebuild, recipes};
+use crate::interrupt::until_interrupted;
 
 /// What all steps of one run share.
 struct Patch<'a> {
@@ -25,10 +27,18 @@ struct Patch<'a> {
     args: &'a PatchArgs,
     client: Client,
     timeout: Duration,
+    /// The host that this run has put into maintenance, and its previous state.
+    in_maintenance: Cell<Option<(Name, Scheduling)>>,
 }
 
 pub async fn run(app: &App, args: &PatchArgs) -> Result<Exit> {
-    let patch = Patch { app, args, client: app.client()?, timeout: Duration::from_millis(args.timeout.0.0) };
+    let patch = Patch {
+        app,
+        args,
+        client: app.client()?,
+        timeout: Duration::from_millis(args.timeout.0.0),
+        in_maintenance: Cell::new(None),
+    };
     let mut report = Report::default();
     let result = Box::pin(patch.all(&mut report)).await;
     // A closed pipe must not change the exit code.
@@ -58,10 +68,20 @@ impl Patch<'_> {
         );
         app.agree(care, &question)?;
         Box::pin(self.patch_images(&images, &mut report.images)).await?;
-        for (index, machine) in &hosts {
-            Box::pin(self.patch_host(machine, &mut report.hosts[*index])).await?;
-        }
-        Ok(())
+        let upgrades = Box::pin(async {
+            for (index, machine) in &hosts {
+                self.patch_host(machine, &mut report.hosts[*index]).await?;
+            }
+            Ok(())
+        });
+        let result = until_interrupted(upgrades).await;
+        self.end_maintenance().await?;
+        result.unwrap_or_else(|| {
+            Err(Failure::new(Exit::Paused, "interrupted")
+                .code("interrupted")
+                .hint("run the command again to continue")
+                .into())
+        })
     }
 
     async fn wait_until_healthy(&self, about: &Name) -> Result<()> {

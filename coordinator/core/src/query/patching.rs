@@ -56,7 +56,7 @@ fn overdue(host: &Host, now: Timestamp) -> Option<String> {
         }
         (None, _) if now.since(packages.listed) < LISTS_AGE_MAX => return None,
         (None, _) => format!(
-            "the package lists of host {name} are over 30 days old, so its security updates are unknown"
+            "the security updates of host {name} are unknown: apt fails there, or its lists are over 30 days old"
         ),
     })
 }

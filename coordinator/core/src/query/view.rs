@@ -43,6 +43,7 @@ pub struct Local {
 #[must_use]
 pub fn platform(state: &State, local: &Local) -> Option<PlatformView> {
     let platform = state.platform.as_ref()?;
+    let updates = super::updates::pending(state);
     Some(PlatformView {
         platform: platform.name.clone(),
         index: state.index,
@@ -53,9 +54,12 @@ pub fn platform(state: &State, local: &Local) -> Option<PlatformView> {
         operations: operations(state, false),
         backup: super::backups::platform(state, local.now).map(Box::new),
         drills: super::drill_schedules::views(state, local.now),
-        notices: notices(state, local),
+        notices: notices(state, local)
+            .into_iter()
+            .chain(updates.iter().filter_map(super::updates::security_notice))
+            .collect(),
         problems: Vec::new(),
-        updates: super::updates::pending(state),
+        updates,
         entry_points: super::entry::views(state),
         stale: None,
     })

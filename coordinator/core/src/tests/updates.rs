@@ -47,11 +47,22 @@ fn a_vulnerable_image_is_a_problem_and_is_replaced_within_its_registry() {
     let mut world =
         running(FORMAT_5, json!({ "proxy": { "kind": "app", "image": "registry.example/traefik:3.7.8" } }));
     assert_eq!(world.pending_updates(), "proxy/image (outage)");
+    assert!(
+        status(&world.state)
+            .notices
+            .iter()
+            .any(|it| it.starts_with("security: proxy") && it.contains("CVE-"))
+    );
     world.take_update("proxy/image");
     assert_eq!(world.problems_of(ProblemType::UpdatePending), ["proxy/image"], "its member still runs it");
     world.run_for(Millis::seconds(30));
     assert_eq!(world.state.services[&name("proxy")].spec.image(), Some("registry.example/traefik:v3.7"));
     assert_eq!(world.pending_updates(), "");
+    let exists = |name| updates::exists(&world.state, name);
+    assert_eq!(
+        ["image", "proxy/image", "web/image", "proxy/picture"].map(exists),
+        [true, true, false, false]
+    );
 }
 
 /// A database with a build of Muster 0.3, and a host with a security update.

@@ -49,6 +49,11 @@ impl Controls {
         let state = self.read_for_updates().await?;
         let present = state.spec().ok_or_else(|| Status::unavailable("the platform is not ready"))?;
         let pins = read_pins(&state, if request.pins.is_empty() { b"{}" } else { &request.pins })?;
+        if let Some(name) = request.updates.iter().find(|name| !updates::exists(&state, name)) {
+            return Err(Status::not_found(format!(
+                "no service or update `{name}` exists; `muster update --check` lists the pending updates"
+            )));
+        }
         let own = patching::own_images(&state);
         if pins.iter().any(|(name, pin)| own.iter().all(|it| (&it.service, &it.image) != (name, &pin.image)))
         {

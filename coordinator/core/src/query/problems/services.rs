@@ -9,6 +9,7 @@ use muster_model::view::{
 };
 
 use super::hosts;
+use crate::model::backup::VERIFY_ROLE;
 use crate::observe::findings::OUT_OF_MEMORY;
 use crate::query::creating::RESTARTS_MAX;
 use crate::query::metrics::is_rolling;
@@ -43,13 +44,23 @@ pub fn all(state: &State, view: &PlatformView) -> Vec<ProblemView> {
             continue;
         }
         let (failover, crash_loop) = (group.failover(), group.crash_loop());
-        if parts.iter().any(|part| part.health.word != HealthWord::Healthy) {
+        // A verification's worker starts and ends in normal operation. Its failure is a problem of the backups.
+        let is_worker = |name| {
+            state
+                .services
+                .get(name)
+                .and_then(|row| row.parent.as_ref())
+                .is_some_and(|it| it.role == VERIFY_ROLE)
+        };
+        if let Some(part) =
+            parts.iter().find(|part| part.health.word != HealthWord::Healthy && !is_worker(&part.name))
+        {
             let other = crash_loop
                 .iter()
                 .chain(&failover)
                 .map(|it| it.cause.as_ref().unwrap_or(&it.id).clone())
                 .next();
-            problems.push(group.health(other));
+            problems.push(group.health(part, other));
         }
         problems.extend(group.warnings(crash_loop.as_ref()));
         problems
@@ -89,7 +100,7 @@ impl Group<'_> {
         is_rolling(self.state, name) && !is_long_outage
     }
 
-    fn health(&self, other_cause: Option<String>) -> ProblemView {
+    fn health(&self, part: &ServiceView, other_cause: Option<String>) -> ProblemView {
         let (name, word) = (&self.root.name, self.root.health.word);
         let unready = || self.members().filter(|(member, _)| !member.ready);
         let lost = hosts::lost_by(self.state, name);
@@ -126,8 +137,6 @@ impl Group<'_> {
             HealthWord::Critical => (ProblemType::ServiceDegraded, "tolerates no further failure"),
             HealthWord::Healthy | HealthWord::Degraded => (ProblemType::ServiceDegraded, "is degraded"),
         };
-        let part =
-            self.parts.iter().find(|part| part.health.word != HealthWord::Healthy).unwrap_or(self.root);
         ProblemView {
             urgent: code == ProblemType::ServiceDown,
             since,

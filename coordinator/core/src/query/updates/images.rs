@@ -12,6 +12,10 @@ use crate::kinds::backup::is_backup;
 use crate::query::{patching, spec_file};
 use crate::state::State;
 
+const ADVISORY: &str = "image";
+const BACKUPS: &str = "backup-images";
+const WRITER: &str = "drill-writer";
+
 /// A change to a recipe whose images keep their names.
 struct Rebuild {
     code: &'static str,
@@ -62,6 +66,10 @@ const ADVISORIES: &[Advisory] = &[
     },
 ];
 
+pub(super) fn codes() -> impl Iterator<Item = &'static str> {
+    REBUILDS.iter().map(|it| it.code).chain([ADVISORY, BACKUPS, WRITER])
+}
+
 /// A tag with fewer than three numbers, such as `v3.7`, does not identify a release.
 fn of_image(image: &str) -> Option<&'static Advisory> {
     let (name, numbers) = (Reference::parse(image), numbers(image));
@@ -93,7 +101,7 @@ pub(super) fn advisory(subject: &Subject<'_>) -> Option<Update> {
         let to = format!("{}{path}:{fixed}", registry.map(|host| format!("{host}/")).unwrap_or_default());
         let (reason, irreversible) = (format!("{image} {defect}; {to} does not"), changes_series(image, &to));
         let cost = image_cost(subject.state, subject.name);
-        let mut update = subject.update("image", Severity::Security, cost, &reason, Change::Image(to));
+        let mut update = subject.update(ADVISORY, Severity::Security, cost, &reason, Change::Image(to));
         update.view.irreversible = irreversible;
         Some(update)
     })
@@ -110,7 +118,7 @@ pub(super) fn backups(subject: &Subject<'_>) -> Option<Update> {
         Generation::Current => return None,
     };
     let change = Change::Image(Generation::Current.image().to_owned());
-    Some(subject.update("backup-images", severity, Cost::RollingRestart, reason, change))
+    Some(subject.update(BACKUPS, severity, Cost::RollingRestart, reason, change))
 }
 
 pub(super) fn rebuilds(subject: &Subject<'_>) -> impl Iterator<Item = Update> {
@@ -134,7 +142,7 @@ pub(super) fn writer(state: &State) -> Option<Update> {
         state.hosts.values().filter_map(|host| Some(host.facts.builds.get(WRITER_IMAGE)?.recipe)).max()?;
     let view = UpdateView {
         service: None,
-        code: "drill-writer".to_owned(),
+        code: WRITER.to_owned(),
         reason: "drills run the writer of this version".to_owned(),
         severity: Severity::Normal,
         cost: Cost::Reload,

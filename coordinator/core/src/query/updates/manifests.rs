@@ -11,6 +11,8 @@ use crate::query::live_spec;
 use crate::query::spec_file::{self, Options};
 use crate::state::State;
 
+pub(super) const CODE: &str = "manifest";
+
 pub(super) fn of(subject: &Subject<'_>) -> Option<Update> {
     let old = program::of(subject.spec).filter(|it| it.origin.is_none())?;
     let new = library::built_in(old.name.as_str())?.ok()?;
@@ -25,7 +27,7 @@ pub(super) fn of(subject: &Subject<'_>) -> Option<Update> {
     reason.extend(advisory.iter().map(|it| format!("; {}", it.view.reason)));
     let severity = advisory.map_or(Severity::Normal, |it| it.view.severity);
     let cost = restart_cost(subject.state, subject.name);
-    let mut update = subject.update("manifest", severity, cost, &reason, Change::Manifest);
+    let mut update = subject.update(CODE, severity, cost, &reason, Change::Manifest);
     update.view.irreversible = images.is_some_and(|(from, to)| images::changes_series(from, to));
     Some(update)
 }

@@ -92,11 +92,34 @@ pub(super) fn review(after: &State, plan: &mut PlanView) {
             _ if view.code == settings::DEFAULTS => DEFAULTS,
             _ => CORRECTIONS,
         };
+        plan.warnings.extend(security_notice(&view));
         plan.note(
             topic,
             format!("{} ({}, {}): {}", view.name(), view.severity.label(), view.terms(), view.reason),
         );
     }
+}
+
+/// For the notices of a status and the warnings of a plan, which are all that clients of Muster 0.3 read.
+pub(super) fn security_notice(update: &UpdateView) -> Option<String> {
+    let service = update.service.as_ref().filter(|_| update.severity == Severity::Security)?;
+    Some(format!("security: {service}: {}; update it with `{}`", update.reason, update.command()))
+}
+
+/// Whether `CODE` or `SERVICE/CODE` names an update, pending or not.
+#[must_use]
+pub fn exists(state: &State, name: &str) -> bool {
+    let (service, code) = name.split_once('/').map_or((None, name), |(service, code)| (Some(service), code));
+    let mut rows =
+        state.services.iter().filter(|(it, _)| service.is_none_or(|own| own == state.root(it).as_str()));
+    rows.any(|(_, row)| {
+        let corrections = crate::kinds::corrections(&row.spec).iter().map(|it| it.code);
+        corrections
+            .chain(settings::codes())
+            .chain(images::codes())
+            .chain([manifests::CODE])
+            .any(|it| it == code)
+    })
 }
 
 pub(super) fn problem(update: &UpdateView) -> Option<ProblemView> {

@@ -80,6 +80,10 @@ const ALL: &[Setting] = &[
     },
 ];
 
+pub(super) fn codes() -> impl Iterator<Item = &'static str> {
+    ALL.iter().map(|setting| setting.code)
+}
+
 pub(super) fn of(subject: &Subject<'_>, platform: &PlatformSpec) -> impl Iterator<Item = Update> {
     ALL.iter().filter_map(|setting| {
         let reason = (setting.lacks)(subject.spec, platform)?;

@@ -96,6 +96,8 @@ fn run(platform: &Platform) -> Result<Value> {
     })?;
     step("muster update", || project.admin("update", 0, "No updates are pending."))?;
     let writes = end(writers, &[])?;
+    project.admin("update db/postgres-recovery", 0, "No updates are pending")?;
+    project.admin("update db/recovery", 1, "no service or update")?;
     step("the updates are in effect, and the old file reverts none", || {
         sql(platform, "db", "SET timezone = 'US/Eastern'")?;
         commands::verify(platform, "db")?;

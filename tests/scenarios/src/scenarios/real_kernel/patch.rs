@@ -76,13 +76,16 @@ pub fn stops(platform: &Platform, site: &Site<'_>, spec: &str) -> Result<Value> 
     operator.offer_postgres(spec, "+test2 broken")?;
     let gap = under_load(platform, site, || {
         let primary = || anyhow::Ok(platform.leader("db")?.0.running_since);
-        let before = primary()?;
+        let tagged =
+            || operator.project.builder.docker_command(&["images", "-q", "muster/postgres:17"]).output();
+        let (before, local) = (primary()?, tagged()?.stdout);
         operator.patch("--only postgres-17", 4, "runs the previous one again")?;
         ensure!(
             primary()? == before && script(host, "dpkg-query -W sample")? == "sample\t2",
             "it went on after the broken build"
         );
         operator.expect_postgres(&version)?;
+        ensure!(tagged()?.stdout == local, "the broken build has kept its name in the operator's Docker");
         let plan = operator.project.admin("plan platform.yaml", 0, "")?;
         ensure!(!plan.contains("new content"), "the broken build has kept the image's name: {plan}");
         operator.patch("", 4, "cannot upgrade the packages")?;
