@@ -50,7 +50,7 @@ pub fn all(state: &State, view: &PlatformView) -> Vec<ProblemView> {
                 .services
                 .get(name)
                 .and_then(|row| row.parent.as_ref())
-                .is_some_and(|it| it.role == VERIFY_ROLE)
+                .is_some_and(|it| it.role.as_str() == VERIFY_ROLE)
         };
         if let Some(part) =
             parts.iter().find(|part| part.health.word != HealthWord::Healthy && !is_worker(&part.name))
