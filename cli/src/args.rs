@@ -24,6 +24,7 @@ mod reference;
 mod restore;
 mod secret;
 mod service;
+mod top;
 mod upkeep;
 
 use std::path::PathBuf;
@@ -46,7 +47,7 @@ pub use entry::EntryCommand;
 pub use exec::{CpArgs, ExecArgs, Location, ProgramArgs, RunArgs};
 pub use host::{HostCommand, MaintenanceArgs, RebootArgs};
 pub use image::{BuildArgs, ImageCommand, PushArgs, RegistryCommand};
-pub use import::{ComposeArgs, ImportCommand, RdbArgs};
+pub use import::{ComposeArgs, ImportCommand, PostgresCommand, PostgresTarget, RdbArgs};
 pub use init::{InitArgs, Part, Profile};
 pub use logs::LogsArgs;
 pub use monitoring::{ApiCommand, NotifyCommand, UiArgs};
@@ -57,6 +58,7 @@ pub use recover::RecoverArgs;
 pub use restore::{DataCommand, RestoreArgs};
 pub use secret::{SecretCommand, SetSecretArgs};
 pub use service::{DataArgs, ServiceCommand};
+pub use top::TopArgs;
 pub use upkeep::{DoctorArgs, PatchArgs, UpdateArgs};
 
 /// The version and the commit of this binary.
@@ -71,7 +73,7 @@ Usage: muster [OPTIONS] COMMAND
 Define
   platform     Create a platform from empty servers, over SSH
   init         Print a commented spec to start from
-  import       Convert a Docker Compose project or a Redis dump
+  import       Bring in a Compose project, a PostgreSQL database or a Redis dump
   catalog      List or describe the programs that a spec can name as a kind
   plan         Show what a spec would change, without changing anything
   apply        Apply a spec and wait until all services are healthy
@@ -83,7 +85,7 @@ Inspect
   doctor       Check that the platform is ready for production
   ui           Open the web console
   ps           List members and their hosts
-  top          Show the CPU and memory use of members
+  top          Show the CPU and memory use of members, or a database's queries and locks
   logs         Show the log of a service or of one member
   exec         Run a command in a member's container
   run          Run a command in a temporary container of an app
@@ -194,7 +196,7 @@ pub enum Command {
     Platform(PlatformCommand),
     /// Print a commented spec to start from
     Init(InitArgs),
-    /// Convert a Docker Compose project or a Redis dump
+    /// Bring in a Compose project, a PostgreSQL database or a Redis dump
     #[command(subcommand)]
     Import(ImportCommand),
     /// List and describe the programs of the catalog
@@ -240,11 +242,8 @@ pub enum Command {
         /// Only this service and its child services
         service: Option<Name>,
     },
-    /// Show the CPU and memory use of members
-    Top {
-        /// Only this service and its child services
-        service: Option<Name>,
-    },
+    /// Show the CPU and memory use of members, or a database's queries and locks
+    Top(TopArgs),
     /// Show the log of a service or of one member
     Logs(LogsArgs),
     /// Run a command in a member's container

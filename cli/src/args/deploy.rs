@@ -21,6 +21,9 @@ pub struct DeployArgs {
     /// The commit for the history [default: that of the build context's Git repository]
     #[arg(long)]
     pub commit: Option<String>,
+    /// Deploy nothing: run the before-rollout jobs against a temporary clone of PostgreSQL, and report their locks
+    #[arg(long, conflicts_with = "detach")]
+    pub rehearse: bool,
     /// Return when the rollout has started
     #[arg(long)]
     pub detach: bool,

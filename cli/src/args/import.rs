@@ -29,6 +29,67 @@ Examples:
   muster import rdb dump.rdb | muster exec -i cache/1 -- sh /muster/load.sh
   muster import rdb dump.rdb --database 2 | muster exec -i cluster/11 -- sh /muster/load.sh")]
     Rdb(RdbArgs),
+    /// Move a PostgreSQL database in while it is in use
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  muster import postgres check db --from postgresql://app@old.example.com/shop
+  muster import postgres start db --from postgresql://app@old.example.com/shop
+  muster import postgres finish db
+
+The source's password is read from PGPASSWORD, from standard input, or at a prompt. Each step can be repeated."
+    )]
+    Postgres(PostgresCommand),
+}
+
+/// `import postgres ...`
+#[derive(Debug, Subcommand)]
+pub enum PostgresCommand {
+    /// List what prevents an import and what it would miss, and print the spec that it needs
+    Check {
+        /// The target.
+        #[command(flatten)]
+        target: PostgresTarget,
+        /// A URL without a password, or SERVICE or USER@SERVICE/DATABASE on this platform
+        #[arg(long, value_name = "SOURCE")]
+        from: String,
+    },
+    /// Copy the database, and replicate its later changes
+    Start {
+        /// The target.
+        #[command(flatten)]
+        target: PostgresTarget,
+        /// As for `check`; without it, an earlier import continues
+        #[arg(long, value_name = "SOURCE")]
+        from: Option<String>,
+        /// The number of tables to copy, and of indexes to build, at a time
+        #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=8))]
+        jobs: u8,
+    },
+    /// Show the progress or the replication lag
+    Status(PostgresTarget),
+    /// Compare all tables, stop the source's writes, and open the target
+    Finish(PostgresTarget),
+    /// Delete the copy, and remove the replication slot from the source
+    Abort {
+        /// The target.
+        #[command(flatten)]
+        target: PostgresTarget,
+        /// Do not connect to the source, which no longer exists
+        #[arg(long)]
+        source_gone: bool,
+    },
+}
+
+/// The database that an import fills.
+#[derive(Debug, Args)]
+pub struct PostgresTarget {
+    /// The PostgreSQL service that receives the data
+    pub service: Name,
+    /// Its empty database [default: the one with the source's name]
+    #[arg(long, value_name = "NAME")]
+    pub database: Option<String>,
 }
 
 /// Arguments of `import rdb`.

@@ -12,6 +12,7 @@ use super::WaitArgs;
 Examples:
   muster restore pg-main --at '10m ago' --as pg-before    into a new service; pg-main is not touched
   muster restore pg-main --at '2026-03-01 14:05 UTC'      in place; the present data is kept
+  muster restore pg-main --into pg-staging                refresh a clone
   muster restore wiki                                     the newest state in the repository
 
 The backup is downloaded and checked while the service continues to run. `muster backup ls SERVICE` shows what can be restored.")]
@@ -30,6 +31,9 @@ pub struct RestoreArgs {
     /// Restore into a new service of this name
     #[arg(long = "as", value_name = "NEW")]
     pub as_name: Option<Name>,
+    /// Replace the data of this service, which declares `copy_of: SERVICE`
+    #[arg(long, value_name = "CLONE", conflicts_with_all = ["as_name", "empty"])]
+    pub into: Option<Name>,
     /// Confirm that the service's hosts that are down are permanently off
     #[arg(long, conflicts_with = "as_name")]
     pub confirm_lost: bool,

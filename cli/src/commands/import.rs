@@ -29,6 +29,7 @@ enum Storage {
 pub async fn run(app: &App, command: ImportCommand) -> Result<Exit> {
     match command {
         ImportCommand::Compose(args) => compose(app, *args).await,
+        ImportCommand::Postgres(command) => Box::pin(super::import_postgres::run(app, command)).await,
         ImportCommand::Rdb(args) => import_rdb::run(app, &args),
     }
 }

@@ -1,5 +1,6 @@
 //! One file per family of commands; here only which is which.
 
+mod activity;
 mod api;
 mod apply;
 mod audit;
@@ -24,6 +25,7 @@ mod host_add;
 mod image;
 mod image_build;
 mod import;
+mod import_postgres;
 mod import_rdb;
 mod init;
 mod logs;
@@ -100,7 +102,7 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Api(command) => Box::pin(api::run(app, command)).await,
         Command::Ps { service } => status::ps(app, service.as_ref()).await,
         Command::Logs(args) => logs::run(app, &args).await,
-        Command::Top { service } => top::run(app, service.as_ref()).await,
+        Command::Top(args) => top::run(app, &args).await,
         Command::Exec(args) => exec::run(app, args).await,
         Command::Run(args) => exec::one_off(app, args).await,
         Command::Cp(args) => Box::pin(cp::run(app, args)).await,

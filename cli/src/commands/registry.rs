@@ -23,7 +23,7 @@ pub async fn run(app: &App, command: RegistryCommand) -> Result<Exit> {
     match command {
         RegistryCommand::Login { registry, username, .. } => {
             let (registry, client) = (host_of(&registry)?, app.client()?);
-            let password = password(&app.console)?;
+            let password = password(&app.console, "Password or token: ")?;
             let request = RegistryLoginRequest { caller: client.caller(), registry, username, password };
             client.call(PATIENCE, async |mut control| control.registry_login(request.clone()).await).await?;
             done(app, &request.registry, "Stored the login for")
@@ -58,10 +58,11 @@ fn host_of(text: &str) -> Result<String> {
     Ok(canonical_registry(&host).to_owned())
 }
 
-fn password(console: &Console) -> Result<String> {
+/// Reads a password at a prompt, or from standard input.
+pub(super) fn password(console: &Console, prompt: &str) -> Result<String> {
     let mut bytes = Vec::new();
     if std::io::stdin().is_terminal() {
-        console.raw_note(b"Password or token: ")?;
+        console.raw_note(prompt.as_bytes())?;
         bytes = without_echo(|| console.read())??;
     } else {
         while bytes.len() < INPUT_MAX {

@@ -50,7 +50,7 @@ pub async fn run(app: &App, args: &RestoreArgs) -> Result<Exit> {
     let request = RestoreRequest {
         caller: client.caller(),
         service: service.to_string(),
-        as_name: args.as_name.as_ref().map(Name::to_string).unwrap_or_default(),
+        as_name: args.as_name.as_ref().or(args.into.as_ref()).map(Name::to_string).unwrap_or_default(),
         confirm_lost: args.confirm_lost,
         empty: args.empty,
         ..RestoreRequest::default()
@@ -76,18 +76,29 @@ pub async fn run(app: &App, args: &RestoreArgs) -> Result<Exit> {
             Failure::new(Exit::Refused, format!("service `{taken}` already exists")).code("already-exists");
         return Err(failure.hint("choose another name for --as, or omit it to restore in place").into());
     }
+    if let Some(missing) = args.into.as_ref().filter(|name| !exists(name)) {
+        let failure = Failure::new(Exit::Error, format!("there is no service `{missing}`")).code("not-found");
+        return Err(failure
+            .hint(format!("add it to the spec with `copy_of: {service}`, and apply that"))
+            .into());
+    }
     let resolved = match &args.lineage {
         Some(id) => Listing::read(app, &client, &view, Some(service)).await?.end_of(service, id)?,
         None => resolve(app, &client, service, args.at, args.backup.as_deref()).await?,
     };
-    app.console.note(describe(service, args.at, &resolved));
+    app.console.note(describe(args.into.as_ref().unwrap_or(service), args.at, &resolved));
     let retained = backups_of(&view, service).and_then(|backups| backups.retained.last());
     if let Some(id) = retained.filter(|id| **id < resolved.source.lineage).map(|id| clean(id)) {
         app.console.note(format!(
             "warning: lineage {id} has earlier data of {service} that this backup may lack; `--lineage {id}` restores that instead"
         ));
     }
-    if args.as_name.is_none() && exists(service) {
+    if let Some(clone) = &args.into {
+        app.agree(
+            Care::Destructive(clone.as_str()),
+            &format!("Replace the data of {clone} with that of {service}? Its present data is deleted."),
+        )?;
+    } else if args.as_name.is_none() && exists(service) {
         let lost = if args.confirm_lost { " Its hosts that are down must be permanently off." } else { "" };
         let question = format!(
             "Replace the data of {service}? It is unavailable while its members are re-created. Later writes are only in its \
@@ -96,7 +107,16 @@ pub async fn run(app: &App, args: &RestoreArgs) -> Result<Exit> {
         app.agree(Care::Destructive(service.as_str()), &question)?;
     }
     let request = RestoreRequest { source_json: serde_json::to_vec(&resolved.source)?.into(), ..request };
-    let started = client.call(PATIENCE, async |mut control| control.restore(request.clone()).await).await?;
+    let started = client.call(PATIENCE, async |mut control| control.restore(request.clone()).await).await;
+    let started = started.map_err(|status| match &args.into {
+        Some(other) if muster_runtime::error_code::name(&status) == "restore-name-taken" => Failure::new(
+            Exit::Refused,
+            format!("{other} does not declare `copy_of: {service}`, so it cannot be overwritten"),
+        )
+        .code("not-a-clone")
+        .into(),
+        _ => anyhow::Error::from(status),
+    })?;
     follow(app, &client, &started, args.wait.detach).await
 }
 

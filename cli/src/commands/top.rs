@@ -7,15 +7,22 @@ use muster_model::view::{MemberUsageView, TopView, UsageUnavailable};
 use muster_proto::control::StatusRequest;
 
 use crate::app::App;
+use crate::args::TopArgs;
 use crate::client::{PATIENCE, decode};
 use crate::exit::Exit;
 use crate::output::{Table, Tone};
 
-pub async fn run(app: &App, service: Option<&Name>) -> Result<Exit> {
+pub async fn run(app: &App, args: &TopArgs) -> Result<Exit> {
+    let is_sql = args.queries || args.locks || args.cancel.is_some() || args.terminate.is_some();
+    if let Some(target) = args.target.as_ref().filter(|_| is_sql) {
+        return super::activity::run(app, target, args).await;
+    }
+    let (service, slot) = args.target.as_ref().map(|it| (&it.service, it.slot.as_ref())).unzip();
     let request =
         StatusRequest { service: service.map(Name::to_string).unwrap_or_default(), allow_stale: false };
     let view = app.client()?.call(PATIENCE, async |mut control| control.top(request.clone()).await).await?;
-    let view: TopView = decode(&view)?;
+    let mut view: TopView = decode(&view)?;
+    view.members.retain(|member| slot.flatten().is_none_or(|slot| member.slot == *slot));
     if app.console.is_json() {
         app.console.json(&view)?;
     } else if view.members.is_empty() {

@@ -1,6 +1,6 @@
 //! The changes that the console can request, and what an operator confirms for each.
 
-use muster_model::ids::{Name, OperationId, Revision};
+use muster_model::ids::{Name, OperationId, Revision, Slot};
 use muster_model::reason::Signal;
 use muster_model::view::PlatformView;
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,8 @@ pub enum Action {
     Continue { id: OperationId, question: String },
     /// Cancels an operation.
     Cancel { id: OperationId },
+    /// Cancels the statement of a database's session, or terminates the session.
+    Interrupt { slot: Slot, session: String, terminate: bool },
     /// Starts a built-in drill.
     Drill { service: Name, drill: Name },
 }
@@ -92,6 +94,16 @@ impl Action {
                 format!("Cancel operation {id}"),
                 "Steps that are complete may remain in effect.",
                 format!("op cancel {id}"),
+            ),
+            Self::Interrupt { slot, session, terminate: false } => prompt(
+                format!("Cancel the statement of {session}"),
+                "Its client gets an error.",
+                format!("top {slot} --cancel {session}"),
+            ),
+            Self::Interrupt { slot, session, terminate: true } => prompt(
+                format!("Terminate session {session}"),
+                "Its transaction is rolled back, and its client is disconnected.",
+                format!("top {slot} --terminate {session}"),
             ),
             Self::Drill { service, drill } => {
                 let effect = "This injects a real fault, and interrupts clients. A service that replicates asynchronously can lose writes.";

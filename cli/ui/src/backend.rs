@@ -5,7 +5,8 @@ use muster_model::ids::{MemberId, Name, OperationId, Revision, Slot};
 use muster_model::observed::printable;
 use muster_model::time::Millis;
 use muster_model::view::{
-    AuditView, CaView, EventView, HistoryView, OperationView, PlatformView, RollbackView, TopView, WhatIfView,
+    ActivityView, AuditView, CaView, EventView, HistoryView, OperationView, PlatformView, RollbackView,
+    TopView, WhatIfView,
 };
 
 use crate::Action;
@@ -46,13 +47,15 @@ pub trait Backend {
     async fn what_if(&self, host: Name) -> Result<WhatIfView>;
     /// The CPU and memory use of a service.
     async fn usage(&self, service: Name) -> Result<TopView>;
+    /// The statements and sessions of a database's primary.
+    async fn activity(&self, service: Name) -> Result<ActivityView>;
     /// The revisions of a service.
     async fn history(&self, service: Name) -> Result<HistoryView>;
     /// The last lines of a member.
     async fn logs(&self, slot: Slot, member: MemberId) -> Result<Vec<LogLine>>;
     /// What a rollback would change.
     async fn plan_rollback(&self, service: Name, to: Option<Revision>) -> Result<RollbackView>;
-    /// Performs an action, and returns its operation; 0 if there was nothing to do.
+    /// Performs an action, and returns its operation; 0 if it has none.
     async fn act(&self, action: Action) -> Result<OperationId>;
     /// The message for an error of these calls.
     fn describe(&self, error: &anyhow::Error) -> String;

@@ -8,7 +8,7 @@ use futures::channel::{mpsc, oneshot};
 use futures::future::LocalBoxFuture;
 use muster_model::ids::{MemberId, Name, Slot};
 use muster_model::view::{
-    AuditView, CaView, EventView, HistoryView, OperationView, PlatformView, TopView, WhatIfView,
+    ActivityView, AuditView, CaView, EventView, HistoryView, OperationView, PlatformView, TopView, WhatIfView,
 };
 use tokio::sync::watch;
 
@@ -131,6 +131,7 @@ pub struct Feeds {
     pub certificates: Feed<(), CaView>,
     pub what_if: Feed<Name, WhatIfView>,
     pub usage: Feed<Name, TopView>,
+    pub activity: Feed<Name, ActivityView>,
     pub history: Feed<Name, HistoryView>,
     pub logs: Feed<(Slot, MemberId), Vec<LogLine>>,
     jobs: mpsc::UnboundedSender<Job>,
@@ -146,6 +147,7 @@ impl Feeds {
             certificates: Feed::new(&jobs, 5_000, |backend, ()| backend.certificates()),
             what_if: Feed::new(&jobs, 3_000, |backend, host| backend.what_if(host)),
             usage: Feed::new(&jobs, 3_000, |backend, service| backend.usage(service)),
+            activity: Feed::new(&jobs, 5_000, |backend, service| backend.activity(service)),
             history: Feed::new(&jobs, 2_000, |backend, service| backend.history(service)),
             logs: Feed::new(&jobs, 1_500, |backend, (slot, member)| backend.logs(slot, member)),
             jobs,

@@ -171,8 +171,13 @@ async fn act(
     if let Some(name) = check(&shared, &action).await?.typed.filter(|name| name.as_str() != typed.trim()) {
         return Err(conflict(format!("Type {name} to confirm.")));
     }
+    let page = if let Action::Interrupt { slot, .. } = &action {
+        Some(format!("#/services/{}", slot.service))
+    } else {
+        None
+    };
     match shared.feeds.call(move |backend| backend.act(action)).await.map_err(conflict)?.0 {
-        0 => Err(conflict("Nothing to do: the service is already in the requested state.")),
+        0 => page.ok_or_else(|| conflict("Nothing to do: the service is already in the requested state.")),
         id => Ok(format!("#/operations/{id}")),
     }
 }

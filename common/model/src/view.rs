@@ -16,10 +16,12 @@ pub use job::*;
 pub use kept::*;
 pub use labels::operation_name;
 
+mod activity;
 mod major_upgrade;
 mod per_host;
 mod plan_section;
 mod problem;
+mod rehearsal;
 mod revision;
 mod secret;
 mod site;
@@ -28,10 +30,12 @@ mod standby;
 mod top;
 mod update;
 
+pub use activity::*;
 pub use major_upgrade::*;
 pub use per_host::*;
 pub use plan_section::*;
 pub use problem::*;
+pub use rehearsal::*;
 pub use revision::*;
 pub use secret::*;
 pub use site::*;

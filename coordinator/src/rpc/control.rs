@@ -1,5 +1,6 @@
 //! What operators ask and tell. Reads are linearizable on every coordinator; changes are forwarded to the leader.
 
+mod activity;
 mod adopt;
 mod backups;
 mod ca;
@@ -21,10 +22,12 @@ mod notify;
 mod permit;
 mod pins;
 mod registries;
+mod rehearsal;
 mod requested;
 mod restore;
 mod revisions;
 mod run;
+mod script;
 mod secrets;
 mod stored_logs;
 mod streams;
@@ -231,6 +234,7 @@ impl Control for Controls {
     type RunStream = Outputs;
     type ReadDataStream = Outputs;
     type TunnelStream = tunnel::Frames;
+    type RehearseStream = Views;
     type AuditStream = Views;
     type SaveSnapshotStream = Snapshot;
 
@@ -321,6 +325,21 @@ impl Control for Controls {
 
     async fn deploy(&self, request: Request<pb::DeployRequest>) -> Result<Response<pb::Changed>, Status> {
         self.deploy_images(request).await
+    }
+
+    async fn rehearse(&self, request: Request<pb::DeployedImage>) -> Result<Response<Views>, Status> {
+        Box::pin(self.start_rehearsal(request)).await
+    }
+
+    async fn activity(&self, request: Request<pb::ActivityRequest>) -> Result<Response<pb::View>, Status> {
+        Ok(view(&self.read_activity(request.into_inner()).await?))
+    }
+
+    async fn cancel_statement(
+        &self,
+        request: Request<pb::CancelStatementRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        self.cancel_session(actor(&request)?, request.into_inner()).await.map(Response::new)
     }
 
     async fn history(&self, request: Request<pb::HistoryRequest>) -> Result<Response<pb::View>, Status> {

@@ -63,7 +63,7 @@ fn expected(method: &str) -> Vec<Role> {
         (
             _,
             "Logs" | "StartOperation" | "Deploy" | "PlanRollback" | "Rollback" | "BeginImage" | "ImageLayers"
-            | "SendImage" | "ImagePush",
+            | "SendImage" | "ImagePush" | "Rehearse",
         ) => vec![Deployer, Operator, Admin],
         (
             "muster.control.v1.Control",
@@ -73,7 +73,8 @@ fn expected(method: &str) -> Vec<Role> {
         (
             "muster.control.v1.Control",
             "Exec" | "SetScheduling" | "SteerOperation" | "Conn" | "UpdateImage" | "KeptData" | "Tunnel"
-            | "RequestBackup" | "Run" | "TestNotify" | "ReadData" | "DismissData" | "OwnImages",
+            | "RequestBackup" | "Run" | "TestNotify" | "ReadData" | "DismissData" | "OwnImages" | "Activity"
+            | "CancelStatement",
         ) => vec![Operator, Admin],
         (
             "muster.control.v1.Control",

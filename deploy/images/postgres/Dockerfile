@@ -26,7 +26,7 @@ RUN set -eu; \
     apt-get -y --no-install-recommends install "postgresql-$POSTGRES" tini python3 python3-venv; \
     groupmod -g 5432 postgres; \
     usermod -u 5432 -d /data postgres
-# pgvector, PostGIS and locales. PostGIS is installed without raster and SFCGAL, whose libraries would double the image.
+# Extensions and locales. PostGIS is installed without raster and SFCGAL, whose libraries would double the image.
 ARG EXTRAS=no
 RUN set -eu; \
     [ "$EXTRAS" = yes ] || exit 0; \
@@ -35,7 +35,7 @@ RUN set -eu; \
     dpkg-deb -R postgresql-*-postgis-3_*.deb postgis; \
     sed -i -E '/^Depends:/ s/, lib(gdal|sfcgal)[^,]*//g' postgis/DEBIAN/control; \
     dpkg-deb -Znone -b postgis trimmed.deb; \
-    apt-get -y --no-install-recommends install ./trimmed.deb "postgresql-$POSTGRES-pgvector"; \
+    apt-get -y --no-install-recommends install ./trimmed.deb $(printf "postgresql-$POSTGRES-%s " pgvector cron partman hypopg); \
     find /usr/lib/postgresql /usr/share/postgresql \( -name '*raster*' -o -name '*sfcgal*' -o -name 'rtpostgis*' \) ! -type d -delete; \
     dpkg-deb -x locales-all_*.deb locales; \
     for locale in cs_CZ da_DK de_AT de_CH de_DE en_AU en_CA en_GB en_IN en_US es_ES es_MX fi_FI fr_CA fr_FR it_IT ja_JP \
@@ -89,4 +89,4 @@ ARG POSTGRES
 ENV PATH=/opt/patroni/bin:/usr/lib/postgresql/${POSTGRES}/bin:/usr/local/bin:/usr/sbin:/usr/bin:/bin HOME=/tmp LANG=C.UTF-8
 USER 5432:5432
 ENTRYPOINT ["/usr/bin/tini", "--"]
-LABEL muster.recipe=1
+LABEL muster.recipe=2

@@ -39,7 +39,7 @@ readers! {
     control: StatusRequest View Caller SpecRequest PlanReply EventsRequest ApplyReport ApplyStep
         LogsRequest LogSelection ExecInput ExecBegin TerminalSize ExecOutput ExecEnd LogData
         SetSchedulingRequest RemoveHostRequest Changed StartOperationRequest Started SteerOperationRequest
-        TakeUpdatesRequest OwnImagesRequest DoctorRequest
+        TakeUpdatesRequest OwnImagesRequest DoctorRequest ActivityRequest CancelStatementRequest
         RestoreRequest KeptDataRequest KeptRequest ReadDataRequest DismissDataRequest RequestBackupRequest ImportPlatformRequest
         OperationRequest OperationsRequest RemoveServiceRequest ConnRequest SecretsRequest CreateTokenRequest Token
         IssueOperatorRequest OperatorsRequest RevokeRequest Revoked Issued ExplainRequest WhatIfRequest

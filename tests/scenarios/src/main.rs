@@ -64,6 +64,8 @@ enum Command {
     BesidePgbackrest(peers::pgbackrest::Sizes),
     /// PostgreSQL's longest commit with backups beside that without them, on three hosts.
     BesideNoBackups(peers::commits::Span),
+    /// An import beside `pg_dump | pg_restore`, and the cost of query statistics, on three hosts.
+    BesidePlain,
     /// The move of 2 GB in 100,000 files beside plain rsync, and the freeze of a standby pass, on three hosts.
     BesideRsync,
     /// The deploy of a 1 MiB change to a 500 MiB image beside a registry and Docker Swarm; three hosts each.
@@ -140,6 +142,7 @@ fn execute(command: Command) -> Result<bool> {
         Command::BesideNoBackups(span) => {
             Ok(peers::commits::beside_no_backups(&Platform::from_env()?, span)? == 0)
         }
+        Command::BesidePlain => Ok(peers::import::beside_plain(&Platform::from_env()?)? == 0),
         Command::BesideRsync => Ok(peers::rsync::beside_rsync(&Platform::from_env()?)? == 0),
         Command::BesideRegistry { rounds } => {
             Ok(peers::deploy::beside_registry(&Platform::from_env()?, rounds)? == 0)

@@ -3,6 +3,7 @@
 pub mod first;
 mod image;
 mod project;
+mod rehearsal;
 mod rollout;
 
 use std::collections::BTreeMap;
@@ -54,6 +55,9 @@ pub async fn run(app: &App, args: &DeployArgs) -> Result<Exit> {
         sent_bytes += delivered.sent_bytes;
         let commit = args.commit.clone().or(built.commit).unwrap_or_default();
         images.insert(name, DeployedImage { name: image, fingerprint: delivered.fingerprint, commit });
+    }
+    if args.rehearse {
+        return Box::pin(rehearsal::run(&client, console, images, args.timeout)).await;
     }
     let request = DeployRequest {
         caller: client.caller(),

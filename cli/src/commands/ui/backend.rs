@@ -6,16 +6,20 @@ use std::time::Duration;
 use anyhow::Result;
 use muster_model::ids::{MemberId, Name, OperationId, Revision, Slot};
 use muster_model::view::{
-    AuditView, CaView, EventView, HistoryView, OperationView, PlatformView, RollbackView, TopView, WhatIfView,
+    ActivityView, AuditView, CaView, EventView, HistoryView, OperationView, PlatformView, RollbackView,
+    TopView, WhatIfView,
 };
-use muster_proto::control::{CaRequest, EventsRequest, RollbackRequest, StatusRequest, View, WhatIfRequest};
+use muster_proto::control::{
+    ActivityRequest, CaRequest, CancelStatementRequest, EventsRequest, RollbackRequest, StatusRequest, View,
+    WhatIfRequest,
+};
 use muster_ui::{Action, Backend, DrillResult, LogLine};
 use serde::de::DeserializeOwned;
 use tonic::{Response, Status};
 
 use crate::client::{Client, Control, PATIENCE, collect, decode};
 use crate::commands::service::revisions;
-use crate::commands::{drill, events, logs, op};
+use crate::commands::{activity, drill, events, logs, op};
 use crate::console::Console;
 use crate::{drills, exit};
 
@@ -82,6 +86,10 @@ impl Backend for Coordinators {
         self.view(async |mut control| control.top(request.clone()).await).await
     }
 
+    async fn activity(&self, service: Name) -> Result<ActivityView> {
+        activity::fetch(&self.client, ActivityRequest { target: service.into(), interval_ms: 2_000 }).await
+    }
+
     async fn history(&self, service: Name) -> Result<HistoryView> {
         revisions::fetch(&self.client, &service, READ).await
     }
@@ -117,6 +125,12 @@ impl Backend for Coordinators {
                 op::answer(client, id, "continue", question).await.map(|()| id)
             }
             Action::Cancel { id } => op::steer(client, id, "cancel").await.map(|()| id),
+            Action::Interrupt { slot, session, terminate } => activity::cancel(
+                client,
+                CancelStatementRequest { target: slot.to_string(), session, terminate },
+            )
+            .await
+            .map(|()| OperationId(0)),
             Action::Drill { service, drill } => {
                 let yaml = drill::replace(drills::named(drill.as_str())?.yaml, "service", service.as_str());
                 drill::start(client, &self.console, service.as_str(), yaml).await

@@ -325,6 +325,7 @@ impl Identity for Fake {
 impl Control for Fake {
     type EventsStream = Many<View>;
     type LogsStream = Many<LogData>;
+    type RehearseStream = Many<View>;
     type AuditStream = Many<View>;
     type ExecStream = Many<ExecOutput>;
     type RunStream = Many<ExecOutput>;
@@ -632,6 +633,21 @@ impl Control for Fake {
     }
 
     async fn take_updates(&self, _: Request<muster_proto::control::TakeUpdatesRequest>) -> Answer<View> {
+        Err(Status::unimplemented("as a coordinator before 0.4.0"))
+    }
+
+    async fn activity(&self, _: Request<muster_proto::control::ActivityRequest>) -> Answer<View> {
+        Err(Status::unimplemented("as a coordinator before 0.4.0"))
+    }
+
+    async fn cancel_statement(
+        &self,
+        _: Request<muster_proto::control::CancelStatementRequest>,
+    ) -> Answer<Changed> {
+        Err(Status::unimplemented("as a coordinator before 0.4.0"))
+    }
+
+    async fn rehearse(&self, _: Request<muster_proto::control::DeployedImage>) -> Answer<Many<View>> {
         Err(Status::unimplemented("as a coordinator before 0.4.0"))
     }
 

@@ -1,5 +1,6 @@
 //! The frame around every page, and the choice of page. `html!` escapes every value.
 
+mod activity;
 mod charts;
 mod dialog;
 mod hosts;

@@ -8,7 +8,7 @@ use muster_model::view::{HistoryView, MemberView, RevisionView, ServiceView, Top
 use super::parts::{
     bullets, clock, dot, empty, health, loaded, missing, or_dash, prose, search, service_link, table,
 };
-use super::{Page, charts, matrix, operations, problems};
+use super::{Page, activity, charts, matrix, operations, problems};
 use crate::Action;
 
 const LOG_MEMBERS_MAX: usize = 12;
@@ -20,9 +20,10 @@ pub async fn render(page: &Page<'_>, name: &str) -> Markup {
         return missing("service", name);
     };
     let (name, is_root) = (&service.name, service.owner.is_none());
-    let (usage, history, logs) = tokio::join!(
+    let (usage, history, activity, logs) = tokio::join!(
         feeds.usage.get(name.clone(), page.is_current),
         feeds.history.get(name.clone(), page.is_current && is_root),
+        activity::render(page, service),
         logs(page, service)
     );
     let usage = usage.get().filter(|_| usage.error.is_none());
@@ -54,6 +55,7 @@ pub async fn render(page: &Page<'_>, name: &str) -> Markup {
             @if service.members.is_empty() { (empty(&format!("It has no members. `muster explain {name}` says why."))) }
             @else { (table(["Member", "State", "Role", "Lag", "CPU", "Memory", "Started", ""], rows)) }
         }
+        (activity)
         section #logs { header { h2 { "Logs" } span.muted { "Times are UTC. Scroll up to pause." } (search("Filter lines")) } (logs) }
         @if is_root {
             section #revisions { h2 { "Revisions" } (loaded(&history, |history| revisions(page, service, history))) }

@@ -43,6 +43,18 @@ pub enum Work {
         /// The app has stopped, after [`super::OrderState::AwaitingStop`].
         stopped: bool,
     },
+    /// Stage the data of a clone. It is no option of `Stage`, which an earlier image would ignore, leaving the data unmasked.
+    Clone {
+        /// What to restore.
+        source: Source,
+        /// SQL scripts by database.
+        mask: std::collections::BTreeMap<String, String>,
+    },
+    /// Restore, and serve the data to a rehearsal's jobs from [`super::OrderState::AwaitingStop`] on.
+    Serve {
+        /// What to restore.
+        source: Source,
+    },
     /// Restore into the container's own volumes and check the result. Verification and restores both start with this.
     Stage {
         /// What to restore.

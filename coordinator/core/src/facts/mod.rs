@@ -2,6 +2,7 @@
 
 pub mod backends;
 pub mod backups;
+pub mod clones;
 pub mod copies;
 pub mod drill;
 pub mod drill_schedule;
@@ -16,6 +17,7 @@ pub mod per_host;
 pub mod prerequisites;
 mod reason;
 pub mod references;
+pub mod rehearsal;
 pub mod restore;
 pub mod revisions;
 pub mod secrets;

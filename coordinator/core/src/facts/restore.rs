@@ -5,7 +5,7 @@ use muster_model::ids::{Name, OperationId};
 use muster_model::reason::Reason;
 use muster_model::view::RestoreResult;
 
-use super::{kind_of, policy_of, prerequisites};
+use super::{clones, kind_of, policy_of, prerequisites};
 use crate::kind::Child;
 use crate::kinds::backup;
 use crate::model::backup::{RESTORE_ROLE, WorkerNeed};
@@ -90,6 +90,10 @@ pub fn order(state: &State, owner: &Name, _slot: u32) -> Option<Order> {
                     let backup =
                         result(operation).backup.map(|staged| staged.id).or_else(|| source.backup.clone());
                     Order { number: load_order(id), work: Work::Load { source: Source { backup, ..source } } }
+                }
+                _ if clones::refreshed_from(operation).is_some() => {
+                    let mask = clones::consent(state, owner, &source.service).ok()?.mask.clone();
+                    Order { number: id.0, work: Work::Clone { source, mask } }
                 }
                 _ => Order { number: id.0, work: Work::Stage { source, thorough: false, upgrade_to: None } },
             })

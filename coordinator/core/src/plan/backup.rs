@@ -6,8 +6,8 @@ use muster_model::backup::{Assignment, Order, Work};
 use muster_model::ids::Name;
 use muster_model::time::Timestamp;
 
-use crate::facts::{backups, restore};
-use crate::model::backup::{BACKUP_ROLE, RESTORE_ROLE, VERIFY_ROLE};
+use crate::facts::{backups, rehearsal, restore};
+use crate::model::backup::{BACKUP_ROLE, REHEARSAL_ROLE, RESTORE_ROLE, VERIFY_ROLE};
 use crate::state::{Operation, OperationKind, PauseStep, State};
 
 /// The assignment of a slot of `service`, which is the backup container's own service, such as `db-backup`.
@@ -20,6 +20,7 @@ pub fn assignment(state: &State, service: &Name, slot: u32) -> Assignment {
         BACKUP_ROLE => return sidecar(state, &parent.owner, slot).unwrap_or_default(),
         VERIFY_ROLE => verification(state, &parent.owner),
         RESTORE_ROLE => return restorer(state, &parent.owner, slot),
+        REHEARSAL_ROLE => rehearsal::order(state, &parent.owner),
         _ => None,
     };
     Assignment { order, ..Assignment::default() }
@@ -28,7 +29,7 @@ pub fn assignment(state: &State, service: &Name, slot: u32) -> Assignment {
 fn restorer(state: &State, owner: &Name, slot: u32) -> Assignment {
     let order = restore::order(state, owner, slot);
     let is_live = order.as_ref().is_some_and(|order| {
-        let Work::Stage { source, .. } = &order.work else { return false };
+        let (Work::Stage { source, .. } | Work::Clone { source, .. }) = &order.work else { return false };
         backups::writable_lineage(state, &source.service).is_some_and(|open| open.id == source.lineage)
     });
     let flush = state.holder(owner).map(|(_, operation)| operation).filter(|it| is_live && is_restore(it));

@@ -59,7 +59,9 @@ impl<'a> Gateways<'a> {
             state.spec().filter(|_| is_supported(state, &member.host) && !rendered.options.egress)?;
         let mut networks = member.addresses.iter().filter_map(|place| platform.network(&place.network));
         let is_app = policy_of(state.services.get(state.root(&member.slot.service))?).independent_members;
-        if !is_app || networks.any(|network| network.egress == Egress::Allow) {
+        let is_rehearsal =
+            crate::kinds::Rehearsal::of(&state.services.get(&member.slot.service)?.spec).is_some();
+        if !is_app || is_rehearsal || networks.any(|network| network.egress == Egress::Allow) {
             return None;
         }
         let urls = rendered

@@ -15,9 +15,10 @@ use super::entry::Gateways;
 use super::placeholders;
 use crate::facts::growth::addressed_spec;
 use crate::facts::restore::refuses_clients;
-use crate::facts::{child_peers, kind_of, peers_of};
+use crate::facts::{child_peers, kind_of, peers_of, rehearsal};
 use crate::kind::connection::{Connection, ServiceAddress};
 use crate::kind::{CA_SECRET, parts, tls};
+use crate::kinds::Rehearsal;
 use crate::state::format::FORMAT_4;
 use crate::state::{Member, State};
 
@@ -94,6 +95,7 @@ fn of_service(state: &State, service: &Name, revision: Revision) -> Links {
             |host: &str| host != name.as_str() && logins.iter().any(|(other, _)| other.as_str() == host);
         let offered =
             provider.addresses(name, addressed_spec(state, name).unwrap_or(&used.spec), &peers, &children);
+        let first = addresses.len();
         let offered = offered.into_iter().filter(|address| !taken(&address.name));
         for address in offered {
             let mut link = with_targets(state, name, address);
@@ -106,6 +108,10 @@ fn of_service(state: &State, service: &Name, revision: Revision) -> Links {
         // A pooler's own ports would lead back to itself.
         let pool = provider.pool_address(name, &used.spec, &children).filter(|_| state.root(service) != name);
         addresses.extend(pool.map(|address| with_targets(state, name, address)));
+        if Rehearsal::of(spec).is_some() {
+            let offered = addresses.split_off(first);
+            addresses.extend(offered.into_iter().filter_map(|link| to_clone(state, name, link)));
+        }
         if let Some(mut connection) =
             provider.connection(name, &used.spec, &peers, &children, user.as_deref())
         {
@@ -118,6 +124,20 @@ fn of_service(state: &State, service: &Name, revision: Revision) -> Links {
     links.files.extend(tls::ca_file(&links.files, OnChange::None));
     links.addresses = numbered(addresses);
     links
+}
+
+/// For the job of a rehearsal, every name and port of a database leads to its clone.
+fn to_clone(state: &State, database: &Name, link: VirtualAddress) -> Option<VirtualAddress> {
+    let place = rehearsal::member(state, database)?.1.addresses.first()?;
+    let ports = link.ports.iter().map(|(port, _)| (*port, Rehearsal::PORT)).collect();
+    Some(VirtualAddress {
+        network: place.network.clone(),
+        ports,
+        targets: vec![place.address],
+        unready: Vec::new(),
+        election: None,
+        ..link
+    })
 }
 
 /// How agents find the primary of a service whose clients may bypass its proxies.

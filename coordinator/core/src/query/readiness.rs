@@ -9,6 +9,7 @@ use muster_model::view::{FindingView, Handling, PlatformView, ProblemType};
 
 use super::{notifications, what_if};
 use crate::facts::layout_of;
+use crate::kind::clone::CloneSettings;
 use crate::kinds::backup::{is_backup, method, why_no_method};
 use crate::model::program;
 use crate::state::{State, key_holders};
@@ -84,7 +85,9 @@ impl Doctor<'_> {
                     .push(host.name.as_str());
             }
         }
-        stopped.retain(|name, _| self.spec.services.get(name).is_some_and(|it| !is_backup(it)));
+        stopped.retain(|name, _| {
+            self.spec.services.get(name).is_some_and(|it| !is_backup(it) && CloneSettings::of(it).is_none())
+        });
         for (name, (hosts, why)) in stopped {
             let text = format!("the loss of host {} would stop it: {why}", hosts.join(" or "));
             let fix = "give it members on other hosts, or its volumes a `standby` with `failover: automatic`";
@@ -111,7 +114,10 @@ impl Doctor<'_> {
             let is_disposable = !spec.is_backed_up()
                 && spec.backup.is_some()
                 && program::of(spec).is_some_and(|it| !it.written.contains_key("backup"));
-            if is_disposable || layout_of(name, row).is_none_or(|layout| !layout.has_data) {
+            if is_disposable
+                || CloneSettings::of(spec).is_some()
+                || layout_of(name, row).is_none_or(|layout| !layout.has_data)
+            {
                 continue;
             }
             let verified = service.backup.as_ref().and_then(|it| it.last_verified.as_ref());

@@ -14,7 +14,8 @@ use super::engine_review::version;
 use super::{kept, wiring};
 use crate::apply::supersedes;
 use crate::facts::restore::is_unavailable;
-use crate::facts::settings;
+use crate::facts::{clones, settings};
+use crate::kind::clone::{self, CloneSettings};
 use crate::kind::publish;
 use crate::kinds::backup;
 use crate::model::backup::{Method, RESTORE_ROLE, key_secret};
@@ -66,7 +67,7 @@ muster_model::reasons! {
 pub struct Request {
     /// The service to restore in place, or to create again.
     pub service: Name,
-    /// Create this service instead.
+    /// Create this service instead, or refresh it if it is a clone.
     pub as_name: Option<Name>,
     /// What to restore.
     pub source: Source,
@@ -111,7 +112,9 @@ pub fn restore(state: &State, request: Request, now: Timestamp) -> Result<Accept
     let platform = supported(state)?;
     platform.backup.as_ref().ok_or_else(no_repository)?;
     if let Some(taken) = as_name.as_ref().filter(|name| state.services.contains_key(*name)) {
-        return Err(name_taken(taken));
+        CloneSettings::of(&state.services[taken].spec)
+            .filter(|_| *taken != source.service)
+            .ok_or_else(|| name_taken(taken))?;
     }
     let service = as_name.unwrap_or(service);
     let is_copy = service != source.service;
@@ -137,6 +140,9 @@ pub fn restore(state: &State, request: Request, now: Timestamp) -> Result<Accept
         let kind = OperationKind::Restore(Box::new(RestoreSpec { source, created: true, lost: Vec::new() }));
         return Ok(Accepted { spec: Some(with_service(platform, &service, spec)), service, kind, stopped });
     };
+    if is_copy {
+        clones::consent(state, &service, &source.service)?;
+    }
     let lost: Vec<HostId> = if confirm_lost { unreachable_hosts(state, &service) } else { Vec::new() };
     let kind = OperationKind::Restore(Box::new(RestoreSpec { source, created: false, lost }));
     is_free(state, &service, row, &kind)?;
@@ -257,7 +263,7 @@ fn isolated(original: &ServiceSpec) -> ServiceSpec {
         corrections: Default::default(),
         ..original.clone()
     };
-    for key in [publish::KEY, identity::KEY, "jobs", "copy_from"] {
+    for key in [publish::KEY, identity::KEY, "jobs", "copy_from"].into_iter().chain(clone::KEYS) {
         spec.settings.remove(key);
     }
     if let Some(Value::Array(ports)) = spec.settings.get_mut("ports") {

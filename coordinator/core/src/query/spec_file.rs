@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::engine_pins::Pins;
 use super::updates::{corrections, settings};
 use super::{phases, wiring};
-use crate::kind::{Problem, engine_version};
+use crate::kind::{Problem, activity, clone, engine_version};
 use crate::kinds;
 use crate::kinds::catalog::library::{self, Library};
 use crate::kinds::catalog::{Written, manifest_problem};
@@ -143,7 +143,10 @@ pub(super) fn read(
 fn field_of_format_5(service: &ServiceSpec) -> Option<(&'static str, &'static str)> {
     let interval = has_short_interval(service).then_some(("standby.every", "less than 10s"));
     let ipv6 = service.settings.contains_key("ipv6") && kinds::gateway::routes::is_gateway(service);
+    let is_set = |key: &&str| service.settings.contains_key(*key) && wiring::is_engine(service);
+    let of_database = [activity::KEY, clone::KEY, "egress"].into_iter().find(is_set);
     interval
+        .or_else(|| of_database.map(|key| (key, "this setting")))
         .or_else(|| ipv6.then_some(("ipv6", "IPv6")))
         .or_else(|| service.update.strategy.map(|_| ("update.strategy", "a strategy")))
 }

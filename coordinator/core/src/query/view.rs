@@ -461,7 +461,8 @@ fn notices(state: &State, local: &Local) -> Vec<String> {
     notices.extend(super::notifications::notices(state));
     notices.extend(
         super::patching::problems(state, local.now)
-            .iter()
+            .into_iter()
+            .chain(super::problems::clones::all(state, local.now))
             .map(|it| format!("{}; run `{}`", it.summary, it.command)),
     );
     notices.extend(super::encryption::notices(state));

@@ -5,6 +5,7 @@
 //! harmless. To add one: a file with one public function, and one line in [`ALL`].
 
 mod backups;
+mod clones;
 mod copies;
 mod drill_schedule;
 mod entry;
@@ -15,13 +16,14 @@ mod operations;
 mod reason;
 
 pub use backups::{backup_blocker, backup_retry, verification_blocker};
+pub use clones::refresh as scheduled_refresh;
 pub use copies::target::target as copy_target;
 pub use entry::pass_over as pass_over_holder;
 pub use hosts::drain::stays;
 pub use hosts::maintenance::{refusal as maintenance_refusal, rests, waits as maintenance_waits};
 pub use hosts::publish::publish;
 pub use hosts::removal::{Release, release as release_host};
-pub use jobs::{launch_blocker, one_off, run_refusal};
+pub use jobs::{launch_blocker, one_off, rehearsal, run_refusal};
 pub use members::dependencies::awaited_prerequisite;
 pub use members::expand::kept_image;
 pub use members::retire::surplus_waits;
@@ -91,6 +93,7 @@ pub const ALL: &[(&str, Reconciler)] = &[
     ("jobs", Reconciler::Times(jobs::jobs)),
     ("statements", Reconciler::Times(jobs::statements::statements)),
     ("backups", Reconciler::Times(backups::backups)),
+    ("clones", Reconciler::Times(clones::clones)),
     // Before `operate`, so that a cancellation makes the step that would inject the fault stale.
     ("drills", Reconciler::Times(drill_schedule::drills)),
     ("procedure", Reconciler::Times(operations::procedure::due)),

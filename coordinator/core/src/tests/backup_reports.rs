@@ -83,7 +83,7 @@ impl Containers {
             (Some(OrderState::Running), Work::Backup { .. }) if self.stop_apps => OrderState::AwaitingStop,
             (Some(OrderState::AwaitingStop), Work::Backup { stopped: false, .. }) => OrderState::AwaitingStop,
             (_, Work::Backup { .. }) if self.fail_backups => OrderState::Failed,
-            (_, Work::Stage { .. }) if self.fail_stages => OrderState::Failed,
+            (_, Work::Stage { .. } | Work::Clone { .. }) if self.fail_stages => OrderState::Failed,
             (Some(OrderState::AwaitingStop), _) => OrderState::Resumable,
             _ => OrderState::Done,
         };
@@ -93,9 +93,10 @@ impl Containers {
             Work::Backup { full, .. } => {
                 (order.number.to_string(), if *full { "full" } else { "differential" })
             }
-            Work::Stage { source, .. } | Work::Load { source } => {
-                (source.backup.clone().unwrap_or_default(), "full")
-            }
+            Work::Stage { source, .. }
+            | Work::Clone { source, .. }
+            | Work::Serve { source }
+            | Work::Load { source } => (source.backup.clone().unwrap_or_default(), "full"),
             Work::Upgrade { .. } => (String::new(), "full"),
         };
         let backup =

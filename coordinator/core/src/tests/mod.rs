@@ -13,6 +13,7 @@ mod callers;
 mod catalog;
 mod certificates;
 mod claims;
+mod clones;
 mod compat;
 mod connections;
 mod corrections;

@@ -37,7 +37,7 @@ fn app() -> Value {
     json!({ APP: { "kind": "app", "image": "wiki:1", "backup": true, "volumes": ["data:/data"] } })
 }
 
-fn ids(state: &State, service: &str) -> Vec<MemberId> {
+pub(super) fn ids(state: &State, service: &str) -> Vec<MemberId> {
     state.members_of(&name(service)).into_values().map(|(id, _)| id).collect()
 }
 
@@ -49,7 +49,7 @@ fn step(state: &State, id: u64) -> Option<&SwapStep> {
     state.operations[&OperationId(id)].swap_step()
 }
 
-fn backed_up(service: &str, services: &Value) -> World {
+pub(super) fn backed_up(service: &str, services: &Value) -> World {
     let mut world = World::for_apps(3);
     world.apply_with_backups(services, &json!({ "verify": "never" }));
     world.save_backup_keys();
@@ -61,7 +61,7 @@ fn backed_up(service: &str, services: &Value) -> World {
 }
 
 impl World {
-    fn restore_request(&self, service: &str, as_name: Option<&str>) -> Request {
+    pub(super) fn restore_request(&self, service: &str, as_name: Option<&str>) -> Request {
         let lineage = self.state.backups[&name(service)].lineages[0].id.clone();
         let source =
             Source { service: name(service), lineage, backup: Some("b1".to_owned()), target: Target::Backup };

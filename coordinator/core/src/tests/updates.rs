@@ -88,7 +88,7 @@ fn unpatched() -> World {
 #[test]
 fn packages_and_images_become_due_with_age() {
     let mut world = unpatched();
-    assert_eq!(world.pending_updates(), "db/postgres-time-zones (rolling restart)");
+    assert_eq!(world.pending_updates(), "db/postgres-packages (rolling restart)");
     let due = [7, 2, 60].map(|days| {
         world.state.at = world.state.at.after(Millis::days(days));
         world.problems_of(ProblemType::PatchDue).len()

@@ -46,6 +46,12 @@ use crate::kind::{
 /// The kind `app`.
 pub struct App;
 
+/// The command of an app or a job; empty for that of its image.
+#[must_use]
+pub fn command(spec: &ServiceSpec) -> Vec<String> {
+    Settings::of(spec).command.clone()
+}
+
 impl Kind for App {
     fn name(&self) -> &'static str {
         "app"

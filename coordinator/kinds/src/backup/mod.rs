@@ -80,7 +80,7 @@ impl Kind for Backup {
             (Role::Backup, _) if settings.mounts_owner() => Affinity::Bound,
             (_, Some(slot)) => Affinity::PlacedAt(slot),
             (Role::Restore, None) => Affinity::PlacedNear,
-            (Role::Backup | Role::Verify, None) => Affinity::Anywhere,
+            (Role::Backup | Role::Verify | Role::Rehearsal, None) => Affinity::Anywhere,
         };
         Policy {
             sidecar: true,
@@ -97,7 +97,7 @@ impl Kind for Backup {
         let settings = Settings::of(spec);
         // Only a worker runs a database. The others are idle most of the time, and must fit on a full host.
         let limits = match settings.role {
-            Role::Verify | Role::Restore => settings.limits.clone(),
+            Role::Verify | Role::Restore | Role::Rehearsal => settings.limits.clone(),
             Role::Backup | Role::Platform => Limits { memory_bytes: 0, cpu_millis: 0, ..settings.limits },
         };
         Layout {

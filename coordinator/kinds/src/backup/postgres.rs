@@ -1,15 +1,17 @@
 //! The backup containers of PostgreSQL: pgBackRest beside the server's own binaries.
 
 use muster_model::ids::Name;
+use muster_model::network::Audience;
 use muster_model::plan::{Limits, Rendered, VolumeSpec};
 use muster_model::spec::ServiceSpec;
-use muster_state::model::backup::{BACKUP_ROLE, RESTORE_ROLE};
+use muster_state::model::backup::{BACKUP_ROLE, REHEARSAL_ROLE, RESTORE_ROLE};
 use serde_json::Value;
 
 use super::Subject;
 use super::render::secret_file;
 use crate::kind::parts::{self, MIB};
-use crate::postgres::{USER, backup};
+use crate::kind::tls;
+use crate::postgres::{PORT, USER, backup};
 
 const SIDECAR: Limits = Limits { memory_bytes: 256 * MIB, cpu_millis: 0, pids: 200, shm_bytes: MIB };
 /// A worker also runs a server.
@@ -41,6 +43,13 @@ pub fn adjust(subject: &Subject<'_>, rendered: &mut Rendered) -> Value {
         let secret = format!("{}/replication", subject.service);
         rendered.files.push(secret_file("/muster/secrets/replication", &secret));
         engine["replication_secret"] = "replication".into();
+    }
+    if subject.role == REHEARSAL_ROLE {
+        rendered.ports.push(parts::port(PORT, Audience::Network));
+        engine["client_parameters"] = backup::client_parameters(subject.spec).into();
+        if subject.peers.iter().any(|peer| peer.tls) {
+            rendered.files.push(secret_file(tls::FILE, &tls::secret(subject.service)));
+        }
     }
     engine
 }

@@ -3,7 +3,9 @@
 use muster_model::ids::Name;
 use muster_model::plan::Limits;
 use muster_model::spec::{BACKUP_SERVICE, FailureDomain, PlaceSpec, ServiceSpec};
-use muster_state::model::backup::{BACKUP_ROLE, Method, RESTORE_ROLE, VERIFY_ROLE, WorkerNeed};
+use muster_state::model::backup::{
+    BACKUP_ROLE, Method, REHEARSAL_ROLE, RESTORE_ROLE, VERIFY_ROLE, WorkerNeed,
+};
 use muster_state::state::ChildOrder;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +25,7 @@ pub(super) enum Role {
     Backup,
     Verify,
     Restore,
+    Rehearsal,
     Platform,
 }
 
@@ -32,6 +35,7 @@ impl Role {
             Self::Backup => BACKUP_ROLE,
             Self::Verify => VERIFY_ROLE,
             Self::Restore => RESTORE_ROLE,
+            Self::Rehearsal => REHEARSAL_ROLE,
             Self::Platform => "platform",
         }
     }
@@ -141,10 +145,11 @@ pub fn sidecar(owner: &Name, spec: &ServiceSpec) -> Option<Child> {
     Some(settings.into_child(spec))
 }
 
-/// The temporary child `SVC-verify` or `SVC-restore`.
+/// The temporary child `SVC-verify`, `SVC-restore` or `SVC-rehearsal`.
 #[must_use]
 pub fn worker(owner: &Name, role: &str, need: &WorkerNeed<'_>) -> Child {
-    let role = if role == VERIFY_ROLE { Role::Verify } else { Role::Restore };
+    let role =
+        [Role::Verify, Role::Rehearsal].into_iter().find(|it| it.name() == role).unwrap_or(Role::Restore);
     let method = method(need.spec).unwrap_or(Method::Volumes);
     let mut settings = Settings {
         source: Some(need.source.clone()),

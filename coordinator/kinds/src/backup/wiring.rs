@@ -10,6 +10,7 @@ use muster_spec::Places;
 
 use super::images::Generation;
 use super::{NETWORK, SECRETS, method, platform, validate};
+use crate::kind::clone::CloneSettings;
 use crate::kind::parts::known_name;
 
 /// The value of `verify` that turns scheduled verification off.
@@ -17,13 +18,13 @@ pub const NEVER: &str = "never";
 /// The first subnets that the network can get. A /22 has blocks for 64 hosts.
 const SUBNETS: [[u8; 4]; 4] = [[172, 31, 60, 0], [172, 29, 60, 0], [10, 211, 60, 0], [192, 168, 60, 0]];
 
-/// Marks every service that has a method and does not say otherwise as backed up, and respells the schedules.
+/// Marks every service that has a method, is no clone, and does not say otherwise as backed up, and respells the schedules.
 pub fn mark(platform: &mut PlatformSpec) {
     let Some(backup) = &mut platform.backup else { return };
     respell(&mut backup.schedule);
     respell(&mut backup.verify);
     for spec in platform.services.values_mut() {
-        if spec.backup.is_none() && method(spec).is_some() {
+        if spec.backup.is_none() && method(spec).is_some() && CloneSettings::of(spec).is_none() {
             spec.backup = Some(ServiceBackup::Enabled(true));
         }
         if let Some(ServiceBackup::Custom(own)) = &mut spec.backup {

@@ -3,6 +3,8 @@
 //! Its spec is that of an app, with a section that says when it runs. It has no slots to keep filled: each run gets a new
 //! member, which is kept for its log until the next run.
 
+pub mod rehearsal;
+
 use std::collections::BTreeSet;
 
 use muster_model::ids::{MemberId, Name, Revision};
@@ -81,6 +83,7 @@ impl Kind for Job {
             // The app's own signal might not end the launcher.
             "SIGTERM".clone_into(&mut rendered.stop.signal);
         }
+        rehearsal::use_names(context, &mut rendered);
         rendered
     }
 

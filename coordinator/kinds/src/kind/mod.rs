@@ -6,8 +6,10 @@
 //! A kind chooses no hosts. All methods are pure: the same facts give the same result on every coordinator.
 
 pub(crate) mod accounts;
+pub mod activity;
 pub mod check;
 pub(crate) mod claims;
+pub mod clone;
 mod configurable;
 pub mod connection;
 mod context;

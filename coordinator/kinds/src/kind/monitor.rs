@@ -42,6 +42,11 @@ pub trait Monitor: Sync {
         None
     }
 
+    /// The scripts of `muster top` for an SQL server.
+    fn activity(&self) -> Option<super::activity::Activity> {
+        None
+    }
+
     /// The exact size of a member's data, if it is known.
     fn usage(&self, _status: &MemberStatus) -> Option<Usage> {
         None

@@ -45,6 +45,7 @@ use serde_json::Value;
 use self::router::choice::Router;
 use self::settings::{Mode, Settings};
 use crate::kind::check::SettingsCheck;
+use crate::kind::clone;
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::correction::Correction;
 use crate::kind::engine_version::Versions;
@@ -95,6 +96,7 @@ impl Kind for Mariadb {
         problems.extend(backup::validate(spec, &settings));
         problems.extend(parts::judge_resources(spec, 256 * parts::MIB));
         problems.extend(settings::validate_name(name));
+        problems.extend(clone::validate(name, spec, platform));
         problems
     }
 
@@ -278,6 +280,7 @@ impl Configurable for Mariadb {
     }
 
     fn may_become(&self, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Result<(), Problem> {
+        clone::may_become(name, present, written)?;
         if (Settings::of(present).mode, Settings::of(written).mode) == (Mode::Ha, Mode::Single) {
             return Err(growth::no_way_back(name, NEW_SERVICE));
         }
@@ -314,7 +317,11 @@ impl Configurable for Mariadb {
         let split = settings.read_write_split.then(|| router::SPLIT_REMARK.to_owned());
         let remarks = settings.router.remark().into_iter().chain(split).chain(votes);
         let published = publish::remark(name, settings.publish.as_ref(), settings.mode == Mode::Ha);
-        remarks.map(|remark| format!("{name}: {remark}")).chain(published).collect()
+        remarks
+            .map(|remark| format!("{name}: {remark}"))
+            .chain(published)
+            .chain(clone::remark(name, spec))
+            .collect()
     }
 }
 

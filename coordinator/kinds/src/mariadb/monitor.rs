@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use super::Mariadb;
 use super::settings::{Mode, Settings};
+use crate::kind::activity::Activity;
 use crate::kind::monitor::{Monitor, PROBE, age, name};
 use crate::kind::parts;
 use crate::kind::statements::Sessions;
@@ -41,6 +42,15 @@ impl Monitor for Mariadb {
         (Settings::of(spec).mode == Mode::Ha).then(|| {
             let argv = CLIENT.split(' ').chain(["--execute", QUERY]).map(str::to_owned).collect();
             parts::probe(PROBE, 10_000, 5_000, Ask::Exec { argv })
+        })
+    }
+
+    fn activity(&self) -> Option<Activity> {
+        Some(Activity {
+            client: CLIENT.split(' ').chain(["--default-character-set=utf8mb4"]).collect(),
+            report: include_str!("activity.sql"),
+            cancel: include_str!("cancel.sql"),
+            id: "CONCAT(p.id, '-', LEFT(MD5(CONCAT(@@hostname, COALESCE(t.trx_started, p.query_id))), 4))",
         })
     }
 

@@ -208,6 +208,7 @@ fn config(context: &RenderContext<'_>, settings: &Settings, me: &str) -> String 
         false => (template, tuning::variables(settings, memory_bytes)),
     };
     all.extend(backup::variables(context.spec));
+    all.extend(tuning::statistics(settings));
     let line = |(name, value): (&String, &Value)| match value {
         Value::String(text) => format!("{name}={text}"),
         Value::Bool(on) => format!("{name}={}", if *on { "ON" } else { "OFF" }),

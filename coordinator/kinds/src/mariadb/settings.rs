@@ -14,13 +14,14 @@ use super::rights::{self, Grant, Rights};
 use super::router::choice::Router;
 use crate::haproxy;
 use crate::kind::accounts::{self, Database, Reserved};
+use crate::kind::clone::CloneSettings;
 use crate::kind::defaults::Defaults;
 use crate::kind::engine_version::{Engine, Version, Versions};
 use crate::kind::metrics::{self, Metrics};
 use crate::kind::publish::{self, Publish};
 use crate::kind::settings::Fields;
 use crate::kind::tls::{self, Tls};
-use crate::kind::{Problem, parts};
+use crate::kind::{Problem, activity, parts};
 
 /// The image if the spec names neither an image nor a version.
 pub const IMAGE: &str = "muster/mariadb:10.11";
@@ -145,6 +146,8 @@ pub struct Settings {
     pub parameters: BTreeMap<String, Value>,
     /// The exporters' settings, if metrics are enabled.
     pub metrics: Option<Metrics>,
+    /// The server collects the statistics of statements.
+    pub query_statistics: bool,
     /// Users, at least one.
     pub users: Vec<String>,
     /// Databases, at least one.
@@ -216,6 +219,7 @@ impl Settings {
             Router::Haproxy => publish::setting(fields, tls, super::PORT),
             _ => publish::unsupported(fields, &format!("`router: {}` does not support TLS", router.name())),
         };
+        CloneSettings::read(fields);
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);
         let parameters = read_parameters(fields, defaults);
         let require_primary_key = read_require_primary_key(fields, mode, defaults);
@@ -240,6 +244,7 @@ impl Settings {
             tls,
             publish,
             metrics,
+            query_statistics: activity::setting(fields),
             parameters,
             users,
             databases,

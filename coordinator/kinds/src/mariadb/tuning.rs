@@ -30,6 +30,28 @@ pub fn runs_events(settings: &Settings) -> bool {
     })
 }
 
+/// The Performance Schema with only statement digests and metadata locks, unless the owner has configured it.
+pub fn statistics(settings: &Settings) -> Vec<(String, Value)> {
+    const UNUSED: &str = "accounts_size hosts_size users_size session_connect_attrs_size max_cond_instances max_file_instances \
+        max_mutex_instances max_rwlock_instances max_socket_instances max_table_handles max_table_instances max_index_stat \
+        max_table_lock_stat max_program_instances max_prepared_statements_instances max_sql_text_length max_memory_classes";
+    if !settings.query_statistics
+        || settings.parameters.keys().any(|name| name.contains("performance_schema"))
+    {
+        return Vec::new();
+    }
+    let histories = ["stages", "statements", "transactions", "waits"]
+        .map(|it| [format!("events_{it}_history_size"), format!("events_{it}_history_long_size")]);
+    let unused = UNUSED.split(' ').map(str::to_owned).chain(histories.into_iter().flatten());
+    let used = [
+        ("", json!(true)),
+        ("_digests_size", json!(5_000)),
+        ("_instrument", json!("wait/lock/metadata/sql/mdl=ON")),
+    ];
+    let used = used.map(|(name, value)| (format!("performance_schema{name}"), value));
+    unused.map(|name| (format!("performance_schema_{name}"), json!(0))).chain(used).collect()
+}
+
 /// All variables that depend on the settings, including the owner's.
 pub fn variables(settings: &Settings, memory_bytes: u64) -> BTreeMap<String, Value> {
     let memory = memory_bytes / MIB;

@@ -6,7 +6,6 @@ use muster_model::plan::{Ask, OnChange, Rendered};
 use muster_model::spec::ServiceSpec;
 use serde_json::{Map, Value, json};
 
-use super::render;
 use super::settings::{Settings, VERSIONS};
 use crate::kind::correction::{Part, Severity};
 use crate::kind::{Correction, Problem, parts};
@@ -90,10 +89,22 @@ pub fn image_version(spec: &ServiceSpec) -> &'static str {
 
 /// What a backup container needs to know about the server.
 pub fn engine(spec: &ServiceSpec) -> Value {
-    let all = render::parameters(spec, Settings::of(spec));
+    // The libraries that Muster preloads are not needed for that, and an older backup image may lack them.
+    let all = Settings::of(spec).parameters.clone();
     let parameters: Map<String, Value> =
         all.into_iter().filter(|(name, _)| DATA_PARAMETERS.contains(&name.as_str())).collect();
     json!({ "version": major_version(spec), "parameters": parameters })
+}
+
+/// The owner's parameters that can change the result of a client's statement, for a rehearsal.
+pub fn client_parameters(spec: &ServiceSpec) -> Map<String, Value> {
+    let matters = |name: &str| {
+        ["search_path", "timezone", "datestyle", "statement_timeout", "lock_timeout", "transaction_timeout"]
+            .contains(&name)
+            || name.starts_with("default_")
+            || name.contains('.')
+    };
+    Settings::of(spec).parameters.clone().into_iter().filter(|(name, _)| matters(name)).collect()
 }
 
 #[cfg(test)]

@@ -1,14 +1,16 @@
 //! The `extensions` setting, and which extensions users may create themselves.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::defaults_1;
 use super::settings::{Settings, Target};
 use crate::kind::accounts::Database;
 use crate::kind::settings::Fields;
 
+const CRON: &str = "pg_cron";
 const EXTENSIONS_MAX: usize = 100;
 /// The extensions in Debian's server package, except those that read server files or inspect pages or WAL.
 const CONTRIB: [&str; 37] = [
@@ -51,9 +53,12 @@ const CONTRIB: [&str; 37] = [
     "xml2",
 ];
 /// The extensions that Muster's images add from PostgreSQL 17 on.
-const ADDED: [&str; 6] = [
+const ADDED: [&str; 9] = [
     "address_standardizer",
     "address_standardizer_data_us",
+    "hypopg",
+    CRON,
+    "pg_partman",
     "postgis",
     "postgis_tiger_geocoder",
     "postgis_topology",
@@ -79,7 +84,7 @@ pub struct Extension {
 
 /// Reads the setting.
 pub fn read(fields: &mut Fields<'_>, databases: &[Database], target: &Target<'_>) -> Vec<Extension> {
-    let mut seen = BTreeSet::new();
+    let mut seen = BTreeSet::<(String, String)>::new();
     let help = "use a list of `- {name: NAME, database: DATABASE}`";
     fields.list("extensions", EXTENSIONS_MAX, help, |extension| {
         let name: String = extension.required("name", "specify the extension's name, for example pg_trgm")?;
@@ -92,6 +97,8 @@ pub fn read(fields: &mut Fields<'_>, databases: &[Database], target: &Target<'_>
         } else if !databases.iter().any(|known| known.name == database) {
             let help = "add it to `databases:`, or use a database listed there";
             extension.problem("database", "no such database in this service", help);
+        } else if name == CRON && target.engine.is_ours && seen.iter().any(|(other, _)| other == CRON) {
+            extension.problem("name", "pg_cron can be in only one database", "remove this entry");
         } else if !seen.insert((name.clone(), database.clone())) {
             extension.problem("name", format!("`{name}` is listed twice"), "remove one of them");
         } else if trusted == Some(false) && HARMLESS.contains(&name.as_str()) {
@@ -139,4 +146,27 @@ fn validate(name: &str, target: &Target<'_>) -> Option<(String, String)> {
 pub fn trusted(settings: &Settings) -> BTreeSet<&str> {
     let declared = settings.extensions.iter().filter(|extension| extension.trusted);
     declared.map(|extension| extension.name.as_str()).chain(HARMLESS).collect()
+}
+
+/// Adds the libraries that the settings need to the owner's, with their parameters. A library that the owner lists is left to them.
+pub fn preload(settings: &Settings, parameters: &mut BTreeMap<String, Value>) {
+    const LIBRARIES: &str = "shared_preload_libraries";
+    // Utility statements are stored with their literals, which include passwords.
+    let statistics = settings
+        .query_statistics
+        .then(|| ("pg_stat_statements", json!({ "pg_stat_statements.track_utility": "off" })));
+    let cron = settings.extensions.iter().find(|it| it.name == CRON).map(|Extension { database, .. }| {
+        // A job in a background worker needs no password.
+        (CRON, json!({ "cron.database_name": database, "cron.use_background_workers": "on", "cron.max_running_jobs": 4 }))
+    });
+    for (library, own) in statistics.into_iter().chain(cron) {
+        let listed = parameters.get(LIBRARIES).and_then(Value::as_str).unwrap_or_default().trim();
+        if !listed.contains(library) {
+            let all = format!("{listed},{library}");
+            parameters.insert(LIBRARIES.to_owned(), all.trim_start_matches(',').into());
+            for (name, value) in own.as_object().into_iter().flatten() {
+                parameters.entry(name.clone()).or_insert_with(|| value.clone());
+            }
+        }
+    }
 }

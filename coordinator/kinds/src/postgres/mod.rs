@@ -64,6 +64,7 @@ use muster_state::state::command::TaskDraft;
 pub(crate) use self::pool::reports_search_path;
 use self::settings::{Mode, Settings};
 use crate::kind::check::SettingsCheck;
+use crate::kind::clone;
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::engine_version::Versions;
 use crate::kind::front::Front;
@@ -110,6 +111,7 @@ impl Kind for Postgres {
         problems.extend(backup::problems(spec, &settings));
         problems.extend(parts::judge_resources(spec, 256 * parts::MIB));
         problems.extend(settings::validate_name(name));
+        problems.extend(clone::validate(name, spec, platform));
         problems
     }
 
@@ -326,6 +328,7 @@ impl Configurable for Postgres {
     }
 
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
+        clone::may_become(name, old, new)?;
         if (Settings::of(old).mode, Settings::of(new).mode) == (Mode::Ha, Mode::Single) {
             let message =
                 format!("service `{name}` cannot change to `mode: single`: its etcd cannot be scaled down");
@@ -361,6 +364,7 @@ impl Configurable for Postgres {
         strict
             .into_iter()
             .chain(published)
+            .chain(clone::remark(name, spec))
             .chain(logical::remark(name, settings))
             .chain(pool::remark(name, settings))
             .collect()

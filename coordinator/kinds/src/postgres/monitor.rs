@@ -8,6 +8,7 @@ use muster_model::spec::{ServiceSpec, Size, Span};
 use serde::Deserialize;
 
 use super::Postgres;
+use crate::kind::activity::Activity;
 use crate::kind::monitor::{Monitor, PROBE, age, doubling, name};
 use crate::kind::parts::{self, MIB};
 use crate::kind::statements::Sessions;
@@ -85,6 +86,15 @@ impl Monitor for Postgres {
     fn probe(&self, _service: &Name, _spec: &ServiceSpec) -> Option<ProbeSpec> {
         let argv = PSQL.into_iter().chain(["-c", QUERY]).map(str::to_owned).collect();
         Some(parts::probe(PROBE, 15_000, 5_000, Ask::Exec { argv }))
+    }
+
+    fn activity(&self) -> Option<Activity> {
+        Some(Activity {
+            client: PSQL.into_iter().chain(["-v", "ON_ERROR_STOP=1", "-f", "-"]).collect(),
+            report: include_str!("activity.sql"),
+            cancel: include_str!("cancel.sql"),
+            id: "pid || '-' || left(md5(concat(backend_start, xact_start)), 4)",
+        })
     }
 
     fn sessions(&self) -> Option<Sessions> {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use muster_model::ids::Name;
 use muster_model::network::Audience;
 use muster_model::plan::{
-    Act, ActionSpec, Ask, FileSpec, HttpAsk, Limits, OnChange, Probe, Rendered, SqlAsk, SqlEngine, StopSpec,
-    TmpfsSpec, UserIds, VolumeSpec,
+    Act, ActionSpec, Ask, ContainerOptions, FileSpec, HttpAsk, Limits, OnChange, Probe, Rendered, SqlAsk,
+    SqlEngine, StopSpec, TmpfsSpec, UserIds, VolumeSpec,
 };
 use muster_model::spec::{Detection, ServiceSpec};
 use serde_json::{Value, json};
@@ -123,7 +123,7 @@ fn member(context: &RenderContext<'_>) -> Rendered {
         actions: actions(service),
         release: Some(release::release(context, settings)),
         system_id: Some(Probe { timeout_ms: 2_000, ask: sql(SYSTEM_ID) }),
-        options: Default::default(),
+        options: ContainerOptions { egress: settings.egress, ..ContainerOptions::default() },
     }
 }
 
@@ -221,6 +221,7 @@ pub fn parameters(spec: &ServiceSpec, settings: &Settings) -> BTreeMap<String, V
         ours.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     super::replication::adjust_parameters(settings, &mut all);
     all.extend(settings.parameters.clone());
+    super::extensions::preload(settings, &mut all);
     all
 }
 

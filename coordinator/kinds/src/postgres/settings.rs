@@ -14,13 +14,14 @@ use super::logical::Logical;
 use super::roles::Role;
 use super::{PORT, WRITE_PORT, memory, parameters};
 use crate::kind::accounts::{self, Database, Reserved};
+use crate::kind::clone::CloneSettings;
 use crate::kind::defaults::Defaults;
 use crate::kind::engine_version::{Engine, Version, Versions};
 use crate::kind::metrics::{self, Metrics};
 use crate::kind::publish::{self, Publish};
 use crate::kind::settings::Fields;
 use crate::kind::tls::{self, Tls};
-use crate::kind::{Problem, parts};
+use crate::kind::{Problem, activity, parts};
 use crate::pgbouncer::Pool;
 use crate::{etcd, haproxy};
 
@@ -117,6 +118,8 @@ pub struct Settings {
     pub publish: Option<Publish>,
     /// Exporters beside the members.
     pub metrics: Option<Metrics>,
+    /// The server collects the statistics of statements.
+    pub query_statistics: bool,
     /// Users, at least one.
     pub users: Vec<String>,
     /// The attributes of the spec's users, by name.
@@ -129,6 +132,8 @@ pub struct Settings {
     pub shm_size: Option<u64>,
     /// Extensions to create if they are missing. They are never dropped.
     pub extensions: Vec<Extension>,
+    /// The members may connect to the internet although their network denies it.
+    pub egress: bool,
     /// Logical replication.
     pub logical: Logical,
     /// The connection pool.
@@ -205,6 +210,7 @@ impl Settings {
         }
         let tls = tls::setting(fields);
         let publish = publish::setting(fields, tls, if mode == Mode::Ha { WRITE_PORT } else { PORT });
+        CloneSettings::read(fields);
         let metrics = metrics::settings(fields, platform, metrics::IMAGE);
         let target = Target { defaults, engine: &engine };
         let parameters = read_parameters(fields, &target);
@@ -232,12 +238,16 @@ impl Settings {
             tls,
             publish,
             metrics,
+            query_statistics: activity::setting(fields),
             users,
             roles,
             databases,
             database_options,
             shm_size,
             extensions,
+            egress: fields
+                .get("egress", "use true to let the members connect to a server outside the platform")
+                == Some(true),
             logical,
             pool,
         }

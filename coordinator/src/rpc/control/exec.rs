@@ -168,7 +168,7 @@ pub(super) async fn join(
     tokio::select! { () = talk => {} () = listen => {} () = out.closed() => {} }
 }
 
-fn output(said: ProgramOutput) -> Result<pb::ExecOutput, Status> {
+pub(super) fn output(said: ProgramOutput) -> Result<pb::ExecOutput, Status> {
     let end = match said.end {
         Some(end) if !end.error.is_empty() => return Err(Status::failed_precondition(end.error)),
         end => end.map(|end| pb::ExecEnd { code: end.code }),

@@ -28,7 +28,7 @@ use crate::rpc::errors;
 
 const APPS_MAX: usize = 32;
 const COMMIT_LEN_MAX: usize = 80;
-const SURVEY: Duration = Duration::from_secs(3);
+pub(super) const SURVEY: Duration = Duration::from_secs(3);
 
 impl Controls {
     pub(super) async fn deploy_images(
@@ -141,7 +141,7 @@ fn service_of<'a>(state: &'a State, permit: &Permit, text: &str) -> Result<(Name
     }
 }
 
-fn app_of(state: &State, permit: &Permit, image: &pb::DeployedImage) -> Result<Name, Status> {
+pub(super) fn app_of(state: &State, permit: &Permit, image: &pb::DeployedImage) -> Result<Name, Status> {
     let app = deployed_app(&image.name)
         .ok_or_else(|| permit.refuse(&format!("deploy the image {}", image.name)))?;
     service_of(state, permit, app.as_str())?;
@@ -171,7 +171,7 @@ fn require_turn(state: &State, app: &Name, queue: bool) -> Result<(), Status> {
 }
 
 /// The name must stand for the fingerprint on some host, or a deployer could run another service's image.
-fn pushed(found: &Survey, image: &pb::DeployedImage) -> Result<Content, Status> {
+pub(super) fn pushed(found: &Survey, image: &pb::DeployedImage) -> Result<Content, Status> {
     let mut named = found.0.values().filter_map(|inventory| inventory.names.get(&image.name));
     let content =
         found.content(&image.fingerprint).filter(|_| named.any(|it| it.fingerprint == image.fingerprint));

@@ -72,7 +72,7 @@ impl Controls {
     }
 }
 
-async fn propose(parts: &Parts, what: CommandKind) -> Result<(), Status> {
+pub(super) async fn propose(parts: &Parts, what: CommandKind) -> Result<(), Status> {
     let answer = parts.proposer.propose_as_leader(&Command::internal(what)).await;
     answer.ok_or_else(leader_changed)?.map(drop).map_err(|error| errors::change(&error))
 }
@@ -82,7 +82,7 @@ fn leader_changed() -> Status {
 }
 
 /// Waits for the job's container, and starts the command in it.
-async fn attach(parts: &Parts, job: &Name, begin: pb::ExecBegin) -> Result<ExecStreams, Status> {
+pub(super) async fn attach(parts: &Parts, job: &Name, begin: pb::ExecBegin) -> Result<ExecStreams, Status> {
     while parts.consensus.watch_leadership().borrow().am_leader {
         tokio::time::sleep(POLL).await;
         let started = one_off::started(&parts.replica.state(), job, parts.time.now());

@@ -30,7 +30,7 @@ use crate::rpc::validate::check;
 const AGENT: Duration = Duration::from_secs(3);
 
 impl Controls {
-    async fn read_for_updates(&self) -> Result<Arc<State>, Status> {
+    pub(super) async fn read_in_format_5(&self) -> Result<Arc<State>, Status> {
         let state = self.read().await?;
         self.must_lead()?;
         let message = "this requires that all coordinators run this version; run `muster upgrade` first";
@@ -46,7 +46,7 @@ impl Controls {
         actor: String,
         request: pb::TakeUpdatesRequest,
     ) -> Result<TakenView, Status> {
-        let state = self.read_for_updates().await?;
+        let state = self.read_in_format_5().await?;
         let present = state.spec().ok_or_else(|| Status::unavailable("the platform is not ready"))?;
         let pins = read_pins(&state, if request.pins.is_empty() { b"{}" } else { &request.pins })?;
         if let Some(name) = request.updates.iter().find(|name| !updates::exists(&state, name)) {
@@ -110,7 +110,7 @@ impl Controls {
     }
 
     pub(super) async fn list_own_images(&self, only: &str) -> Result<Vec<OwnImageView>, Status> {
-        let state = self.read_for_updates().await?;
+        let state = self.read_in_format_5().await?;
         let mut needs = patching::own_images(&state);
         needs.retain(|need| only.is_empty() || need.service.as_str() == only);
         let survey =

@@ -12,6 +12,8 @@ pub const BACKUP_ROLE: &str = "backup";
 pub const VERIFY_ROLE: &str = "verify";
 /// The role of the temporary child service that prepares the data of a restore or an upgrade.
 pub const RESTORE_ROLE: &str = "restore";
+/// The role of the temporary child service that serves a restored backup to `muster deploy --rehearse`.
+pub const REHEARSAL_ROLE: &str = "rehearsal";
 /// The fact of an observation that holds the container's report as JSON.
 pub const REPORT_FACT: &str = "report";
 

@@ -35,7 +35,8 @@ def cancel(_number: int, _frame: FrameType | None) -> None:
 def carry_out(config: Config, run: Run) -> Result:
     driver = driver_of(config.method)(config)
     action = run.work["action"]
-    actions = {"backup": driver.backup, "stage": driver.stage, "load": driver.load, "upgrade": driver.upgrade}
+    actions = {"backup": driver.backup, "stage": driver.stage, "clone": driver.clone, "serve": driver.serve,
+               "load": driver.load, "upgrade": driver.upgrade}
     if action not in actions:
         raise driver.unsupported(action)
     if action == "upgrade":

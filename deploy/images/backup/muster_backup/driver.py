@@ -188,6 +188,12 @@ class Driver:
     def stage(self, run: Run) -> Result:
         raise self.unsupported("stage")
 
+    def clone(self, run: Run) -> Result:
+        raise self.unsupported("clone")
+
+    def serve(self, run: Run) -> Result:
+        raise self.unsupported("serve")
+
     def load(self, run: Run) -> Result:
         raise self.unsupported("load")
 

@@ -1,6 +1,7 @@
 //! What programs of different versions send each other by gRPC, as committed bytes: today's types read each message
 //! that ever landed, and lose nothing of it.
 
+mod activity;
 mod agents;
 mod builds;
 mod commands;
@@ -43,7 +44,7 @@ struct Landed {
 
 /// Examples for each format of each package, the first format first. A later one has only messages with what is new;
 /// in those of earlier formats a new field has its default.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 12] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 13] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("builds", vec![builds::first()]),
@@ -56,6 +57,7 @@ fn packages() -> [(&'static str, Vec<Vec<Example>>); 12] {
         ("outages", vec![outages::first()]),
         ("raft", vec![raft::first(), raft::second()]),
         ("updates", vec![updates::first()]),
+        ("activity", vec![activity::first()]),
         ("commands", vec![commands::first()]),
     ]
 }

@@ -158,7 +158,15 @@ async fn responses_and_json_output_match_the_schema() {
         // These need a running database, or an agent with images or kept data.
         assert_eq!(
             Vec::from_iter(unchecked),
-            ["cli.data-files", "rpc.OwnImages", "rpc.PlanUpgrade", "rpc.ReadData.list", "rpc.Tunnel.opened"]
+            [
+                "cli.data-files",
+                "rpc.Activity",
+                "rpc.OwnImages",
+                "rpc.PlanUpgrade",
+                "rpc.ReadData.list",
+                "rpc.Rehearse",
+                "rpc.Tunnel.opened"
+            ]
         );
     }))
     .await;

@@ -35,6 +35,8 @@ fn generate() -> Value {
         Vec<EventView> => "cli.events",
         AuditView => "rpc.Audit",
         Vec<AuditView> => "cli.audit",
+        muster_model::view::ActivityView => "rpc.Activity",
+        muster_model::view::RehearsalView => "rpc.Rehearse",
         TopView => "rpc.Top cli.top",
         TunnelView => "rpc.Tunnel.opened",
         OperationView => "rpc.Operation",

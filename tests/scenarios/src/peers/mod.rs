@@ -8,6 +8,7 @@ pub mod direct;
 mod engines;
 pub mod failover;
 pub mod idle;
+pub mod import;
 mod muster;
 mod patroni;
 pub mod pgbackrest;

@@ -64,6 +64,7 @@ pub(super) const TABLES: &[Table] = &[
     Table { scenarios: s::workloads::redis::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::replication::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::pooled_switchover::SCENARIOS, prepare: s::apps::images::prepare },
+    Table { scenarios: s::workloads::databases::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::mariadb::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::postgres_owner::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::workloads::proxies::SCENARIOS, prepare: s::apps::images::prepare },

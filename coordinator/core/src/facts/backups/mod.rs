@@ -70,7 +70,11 @@ pub fn workers(state: &State, owner: &Name) -> Vec<Child> {
         let need = WorkerNeed { source: owner, spec, upgrade_from: None, mounts_slot: None, loads: false };
         Some(kinds::backup::worker(owner, VERIFY_ROLE, &need))
     });
-    verifier.into_iter().chain(restore::worker(state, owner)).collect()
+    verifier
+        .into_iter()
+        .chain(restore::worker(state, owner))
+        .chain(super::rehearsal::worker(state, owner))
+        .collect()
 }
 
 /// The restores and upgrades in progress, with the orders of their workers.
@@ -86,7 +90,10 @@ pub fn readers<'a>(
     lineage: &'a str,
 ) -> impl Iterator<Item = &'a Operation> {
     let reads = move |order: &Order| {
-        let (Work::Stage { source, .. } | Work::Load { source }) = &order.work else { return false };
+        let (Work::Stage { source, .. } | Work::Clone { source, .. } | Work::Load { source }) = &order.work
+        else {
+            return false;
+        };
         source.service == *service && source.lineage == lineage
     };
     restores(state).filter(move |(_, order)| reads(order)).map(|(operation, _)| operation)

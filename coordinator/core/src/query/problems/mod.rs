@@ -1,5 +1,6 @@
 //! What is broken, since when and why. The console shows this list, and notifications report its changes.
 
+pub(super) mod clones;
 mod hosts;
 mod left_behind;
 mod recovery;
@@ -23,6 +24,7 @@ pub fn all(state: &State, view: &PlatformView, outside: &Outside) -> Vec<Problem
         view.operations.iter().filter(|operation| operation.state == OperationState::NeedsOperator);
     problems.extend(operations.map(|operation| paused(state, operation)));
     problems.extend(recovery::all(state, view, outside));
+    problems.extend(clones::all(state, view.at));
     problems.extend(left_behind::all(state));
     problems.extend(super::notifications::problems(state));
     // An earlier coordinator would store their types as `other`.

@@ -9,7 +9,8 @@ use muster_model::view::{
 };
 
 use super::hosts;
-use crate::model::backup::VERIFY_ROLE;
+use crate::facts::clones;
+use crate::model::backup::{REHEARSAL_ROLE, RESTORE_ROLE, VERIFY_ROLE};
 use crate::observe::findings::OUT_OF_MEMORY;
 use crate::query::creating::RESTARTS_MAX;
 use crate::query::metrics::is_rolling;
@@ -44,13 +45,13 @@ pub fn all(state: &State, view: &PlatformView) -> Vec<ProblemView> {
             continue;
         }
         let (failover, crash_loop) = (group.failover(), group.crash_loop());
-        // A verification's worker starts and ends in normal operation. Its failure is a problem of the backups.
+        // A worker starts and ends in normal operation. Its task reports its failure.
         let is_worker = |name| {
             state
                 .services
                 .get(name)
                 .and_then(|row| row.parent.as_ref())
-                .is_some_and(|it| it.role.as_str() == VERIFY_ROLE)
+                .is_some_and(|it| [VERIFY_ROLE, RESTORE_ROLE, REHEARSAL_ROLE].contains(&it.role.as_str()))
         };
         if let Some(part) =
             parts.iter().find(|part| part.health.word != HealthWord::Healthy && !is_worker(&part.name))
@@ -119,6 +120,7 @@ impl Group<'_> {
         // A member's last change is the best that the state records.
         let since = since.chain(vacant).min();
         let is_planned = self.is_updating()
+            || self.state.holder(name).is_some_and(|(_, it)| clones::refreshed_from(it).is_some())
             || self.root.backup.as_ref().is_some_and(|backup| backup.planned_stop)
             || unready().next().is_some() && unready().all(|(_, host)| host.is_in_maintenance());
         let is_starting = unready().any(|(member, host)| host.works() && member.restarts < RESTARTS_MAX)

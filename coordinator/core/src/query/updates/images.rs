@@ -26,10 +26,10 @@ struct Rebuild {
 }
 
 const REBUILDS: &[Rebuild] = &[Rebuild {
-    code: "postgres-time-zones",
+    code: "postgres-packages",
     images: &["muster/postgres:17", "muster/postgres:18"],
-    recipe: 1,
-    reason: "time zone aliases such as US/Eastern work",
+    recipe: 2,
+    reason: "pg_cron, pg_partman and HypoPG are available, and time zone aliases such as US/Eastern work",
 }];
 
 /// The label `muster.recipe` of the current drill writer.

@@ -7,6 +7,7 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::{Cost, Severity};
 
 use super::{Change, Subject, Update, restart_cost};
+use crate::kind::activity;
 use crate::kind::defaults::{self, Defaults};
 use crate::kind::settings::Fields;
 use crate::kinds::gateway::routes::is_gateway;
@@ -50,7 +51,22 @@ const GATEWAY_IPV6: Setting = Setting {
     set: |spec| drop(spec.settings.insert("ipv6".to_owned(), true.into())),
 };
 
+const QUERY_STATISTICS: Setting = Setting {
+    code: "query-statistics",
+    severity: Severity::Normal,
+    restarts: true,
+    lacks: |spec, _| {
+        (!spec.settings.contains_key(activity::KEY))
+            .then(|| kind(spec.kind.as_str())?.monitor()?.activity())??;
+        Some(
+            "`muster top --queries` ranks all statements; to decline, write `query_statistics: false`".into(),
+        )
+    },
+    set: |spec| drop(spec.settings.insert(activity::KEY.to_owned(), true.into())),
+};
+
 const ALL: &[Setting] = &[
+    QUERY_STATISTICS,
     STANDBY_INTERVAL,
     GATEWAY_IPV6,
     Setting {
@@ -119,7 +135,7 @@ impl Setting {
 
 /// Adds the settings of state format 5 that a file omits, except to the services that lack them in `kept`.
 pub fn complete(spec: &mut PlatformSpec, kept: Option<&PlatformSpec>) {
-    for setting in [STANDBY_INTERVAL, GATEWAY_IPV6] {
+    for setting in [STANDBY_INTERVAL, GATEWAY_IPV6, QUERY_STATISTICS] {
         let kept = with_shared_volumes(spec, kept.map(|kept| setting.lacking(kept)).unwrap_or_default());
         setting.store(spec, |name| !kept.contains(name));
     }

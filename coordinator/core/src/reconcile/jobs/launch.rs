@@ -13,6 +13,7 @@ use super::reason;
 use crate::apply::apply;
 use crate::facts::{has_secrets, jobs, layout_of};
 use crate::images::honours_pins;
+use crate::kinds::Rehearsal;
 use crate::placement::scheduler::choose;
 use crate::plan::draft::Source;
 use crate::reconcile::reason::unplaceable;
@@ -33,7 +34,10 @@ pub fn launch(state: &State, name: &Name, now: Timestamp) -> Result<Vec<Act>, Re
     if !has_secrets(state, name) {
         return Err(reason::awaiting_secrets(&parent.owner));
     }
-    let pin = policy.inherited_image.as_deref().map(|image| pin_of(state, owner, image, revision));
+    let pin = policy.inherited_image.as_deref().map(|image| match Rehearsal::of(&service.spec) {
+        Some(rehearsal) => Ok(Some(rehearsal.pin.clone())),
+        None => pin_of(state, owner, image, revision),
+    });
     let pin = pin.transpose()?.flatten();
     let layout = layout_of(name, service).ok_or_else(unready)?;
     let choice = choose(state, name, &layout, SLOT).map_err(|why| unplaceable(name, why))?;

@@ -3,6 +3,7 @@
 mod launch;
 pub mod one_off;
 mod reason;
+pub mod rehearsal;
 pub mod statements;
 
 use muster_model::ids::{MemberId, Name};
@@ -39,6 +40,7 @@ pub fn jobs(state: &State, now: Timestamp) -> Vec<Command> {
         let job = Job { state, name, service, policy: jobs::policy(service)?, now };
         let acts = match &service.job.run {
             Some(run) => job.follow(run),
+            None if rehearsal::is_leased(service, now) => Vec::new(),
             None if job.policy.one_off.is_some() => vec![one_off::REMOVE],
             None => job.tidy(),
         };

@@ -57,7 +57,7 @@ pub fn remove(job: Name) -> CommandKind {
 }
 
 /// A rollout of the owner must not make these commands stale.
-fn unfenced(service: Name, acts: Vec<Act>) -> CommandKind {
+pub(super) fn unfenced(service: Name, acts: Vec<Act>) -> CommandKind {
     CommandKind::Service { service, seen: LogIndex(u64::MAX), acts }
 }
 

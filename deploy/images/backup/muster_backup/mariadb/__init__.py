@@ -20,6 +20,9 @@ class Mariadb(Driver):
     def stage(self, run: Run) -> Result:
         return restore.stage(self.config, self.origin(run), run)
 
+    def clone(self, run: Run) -> Result:
+        return self.stage(run)
+
     def upgrade(self, run: Run) -> Result:
         return restore.upgrade(self.config, run)
 

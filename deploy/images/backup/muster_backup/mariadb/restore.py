@@ -11,7 +11,7 @@ from ..driver import Result, Run
 from ..errors import Failure, damaged, require_space
 from ..process import ToolError
 from ..restic import Restic
-from . import applier, catalog, replay, server
+from . import applier, catalog, clone, replay, server
 from .backup import size_of
 from .catalog import Base
 from .client import Client, data_directory, series
@@ -58,11 +58,13 @@ def stage(config: Config, location: Location, run: Run) -> Result:
             result.checks.append(f"replayed {sum(log.number >= start.log for log in wanted.logs)} binary logs")
         result.warnings += server.warnings(client)
         result.checks.append(check_heartbeat(client, base))
-        if run.work["thorough"]:
+        if run.work.get("thorough"):
             run.progress("checking the tables")
             result.checks.append(server.check_tables(client))
         client.rows(server.DETACH)
     shutil.rmtree(applier.DIRECTORY, ignore_errors=True)
+    if run.work["action"] == "clone":
+        clone.prepare(config, run, result)
     finish(config, run)
     return result
 

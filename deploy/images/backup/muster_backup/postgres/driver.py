@@ -4,7 +4,7 @@ from pathlib import Path
 
 from ..config import Config, Json, Location
 from ..driver import Driver, Inventory, Result, Run
-from . import backup, stage, upgrade
+from . import backup, clone, rehearsal, stage, upgrade
 from .archiver import Archiver
 from .catalog import Catalog
 from .pgbackrest import PgBackRest
@@ -36,6 +36,12 @@ class Postgres(Driver):
     def stage(self, run: Run) -> Result:
         staged = stage.restore(self.config, run, PgBackRest(self.origin(run)))
         return upgrade.rehearse(self.config, run, staged) if run.work.get("upgrade_to") else staged
+
+    def clone(self, run: Run) -> Result:
+        return clone.prepare(self.config, run, self.stage(run))
+
+    def serve(self, run: Run) -> Result:
+        rehearsal.serve(self.config, run, self.stage(run))
 
     def upgrade(self, run: Run) -> Result:
         return upgrade.upgrade(self.config, run)

@@ -18,11 +18,15 @@ SELECT 'DELETE FROM muster.declared' WHERE to_regclass('muster.declared') IS NOT
 \gexec
 """
 FORGET_SLOTS = r"""
+SELECT 'DROP TABLE muster.imports' WHERE to_regclass('muster.imports') IS NOT NULL
+\gexec
 SELECT 'DELETE FROM muster.slots' WHERE to_regclass('muster.slots') IS NOT NULL
 \gexec
 """
 # A restored subscriber is behind its slot, so it would skip changes, or take them from the original.
 DISABLE_SUBSCRIPTIONS = "UPDATE pg_subscription SET subenabled = false WHERE subenabled RETURNING subname"
+DISABLE_JOBS = r"SELECT 'UPDATE cron.job SET active = false WHERE active RETURNING jobid' FROM pg_extension WHERE extname = 'pg_cron' \gexec"
+DROP_USER_MAPPINGS = r"SELECT format('DROP USER MAPPING FOR %I SERVER %I', usename, srvname) FROM pg_user_mappings \gexec"
 LEFTOVERS = ("patroni.dynamic.json", "muster.conf", "*.conf.backup", "*.signal", "backup_label.old", "tablespace_map.old", "postmaster.opts")
 
 
@@ -32,7 +36,22 @@ def reset_roles_and_records(server: Server, same_service: bool) -> list[str]:
     Under the same name the record of logical slots stays, so they are reported as missing: their consumers need a new snapshot.
     """
     server.query(FORGET_PASSWORDS + ("" if same_service else FORGET_SLOTS))
-    return [f"disabled the subscription {name}" for (name,) in server.query(DISABLE_SUBSCRIPTIONS)]
+    jobs = 0 if same_service else sum(len(server.query(DISABLE_JOBS, database)) for database in server.databases())
+    notes = [f"disabled the subscription {name}" for (name,) in server.query(DISABLE_SUBSCRIPTIONS)]
+    return notes + [f"disabled {jobs} jobs of pg_cron"] * bool(jobs)
+
+
+def roll_back_prepared(server: Server) -> None:
+    for name, database in server.query("SELECT quote_literal(gid), database FROM pg_prepared_xacts"):
+        server.query(f"ROLLBACK PREPARED {name}", database)
+
+
+def isolate(server: Server) -> None:
+    """For a disposable copy: removes the logins at other servers, and the locks that nobody would release."""
+    roll_back_prepared(server)
+    server.query("UPDATE pg_subscription SET subconninfo = '', subslotname = NULL, subenabled = false; VACUUM FULL pg_subscription")
+    for database in server.databases():
+        server.query(f"{DROP_USER_MAPPINGS}\nVACUUM FULL pg_user_mapping", database)
 
 
 def set_replication_password(server: Server, password: str) -> None:

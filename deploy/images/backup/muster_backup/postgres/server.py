@@ -23,6 +23,7 @@ SESSION = (
     " -c statement_timeout=0 -c lock_timeout=0 -c session_preload_libraries= -c local_preload_libraries="
     " -c idle_session_timeout=0 -c idle_in_transaction_session_timeout=0 -c session_replication_role=replica"
 )
+DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1"
 # No clients, no archiving, and no background worker that could change data or connect to a publisher. Patroni starts a
 # member with the higher of its own limits and those of the last run, so these are no higher than any that it accepts.
 ISOLATED = {
@@ -82,7 +83,8 @@ class Server:
     """Ignores the data directory's postgresql.conf and pg_hba.conf. Leaving the `with` block kills it if it still runs."""
 
     def __init__(self, data: Path, scratch: Path, bindir: Path, parameters: Mapping[str, object],
-                 environment: Mapping[str, str] | None = None) -> None:
+                 environment: Mapping[str, str] | None = None, rules: str = "") -> None:
+        self.rules = f"local all postgres trust\n{rules}\n"
         self.data, self.socket, self.bindir = data, scratch, bindir
         self.parameters = {**ISOLATED, **parameters}
         self.log = scratch / "server.log"
@@ -105,7 +107,7 @@ class Server:
         shutil.rmtree(self.socket, ignore_errors=True)
         self.socket.mkdir(mode=0o700, parents=True)
         rules, config = self.socket / "pg_hba.conf", self.socket / "postgresql.conf"
-        rules.write_text("local all postgres trust\n")
+        rules.write_text(self.rules)
         paths = {"data_directory": self.data, "hba_file": rules, "ident_file": os.devnull, "unix_socket_directories": self.socket}
         config.write_text("".join(f"{name} = '{_escaped(value)}'\n" for name, value in {**self.parameters, **paths}.items()))
         (self.data / "postmaster.pid").unlink(missing_ok=True)
@@ -133,6 +135,9 @@ class Server:
 
     def query(self, sql: str, database: str = "postgres") -> list[list[str]]:
         return query(self.socket, sql, database, self.bindir / "psql")
+
+    def databases(self) -> list[str]:
+        return [name for (name,) in self.query(DATABASES)]
 
     def log_tail(self) -> list[str]:
         with open(self.log, "rb") as log:

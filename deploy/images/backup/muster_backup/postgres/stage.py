@@ -3,6 +3,7 @@
 import os
 import re
 import shutil
+from collections.abc import Mapping
 from pathlib import Path
 
 from .. import process
@@ -61,9 +62,11 @@ def _attempt(config: Config, run: Run, tool: PgBackRest, plan: Plan) -> Result |
                 return earlier
             checks += _check_time(server, run, plan) + dropped.undo(server, drops)
             warnings = omissions.after_recovery(server.socket, data)
-            if run.work["thorough"]:
+            if run.work.get("thorough"):
                 checks.append(_check_contents(run, server))
-            checks += handover.reset_roles_and_records(server, run.source.service == config.service)
+            # The jobs of a rehearsal log in with the service's passwords.
+            if run.work["action"] != "serve":
+                checks += handover.reset_roles_and_records(server, run.source.service == config.service)
             if name := config.engine.get("replication_secret"):
                 handover.set_replication_password(server, secret(name))
             run.progress("stopping the temporary server")
@@ -99,6 +102,14 @@ def _restore_files(run: Run, tool: PgBackRest, plan: Plan, data: Path) -> None:
         raise (damaged(error.detail) if error.exit_code in DAMAGE else error) from None
     # It has pgBackRest's recovery settings and the source's ALTER SYSTEM, and would override the temporary server's.
     (data / "postgresql.auto.conf").write_text("")
+
+
+def reopen(config: Config, staged: Result, parameters: Mapping[str, object], rules: str) -> Server:
+    """A server on the data that `restore` has left."""
+    assert staged.backup
+    data, version = Path(config.volumes["data"], "pgdata"), staged.backup.version
+    prepared = {"max_prepared_transactions": control_data(data, version)["max_prepared_xacts setting"]}
+    return Server(data, SCRATCH, bindir(version), {**config.engine.get("parameters", {}), **prepared, **parameters}, rules=rules)
 
 
 def _parameters(config: Config, plan: Plan, data: Path, control: dict[str, str]) -> dict[str, object]:
@@ -161,8 +172,7 @@ def _check_contents(run: Run, server: Server) -> str:
     Only for a copy that is discarded: it installs amcheck, and rolls back prepared transactions, whose locks would block it.
     """
     run.progress("checking tables and indexes")
-    for name, database in server.query("SELECT quote_literal(gid), database FROM pg_prepared_xacts"):
-        server.query(f"ROLLBACK PREPARED {name}", database)
+    handover.roll_back_prepared(server)
     findings: list[str] = []
 
     def note(line: str) -> None:

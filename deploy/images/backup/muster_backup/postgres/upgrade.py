@@ -17,7 +17,6 @@ SCRATCH = WORK / "upgrade"
 # For the new cluster's catalogs and WAL. Indexes that are rebuilt need space beyond this.
 NEW_CLUSTER_BYTES = 256 << 20
 JOBS = "--jobs=2"
-DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1"
 LOGICAL_SLOTS = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' ORDER BY 1"
 # Each index with the collations of its columns, expressions and predicate. pg_upgrade keeps the OIDs of indexes, but not the
 # versions that were recorded for built-in collations, so the old cluster has to be asked for those.
@@ -75,7 +74,7 @@ def _upgrade(config: Config, run: Run, source: Path, to: str, consume: bool) -> 
     with Server(old, SCRATCH / "server", bindir(version), {**parameters, **for_slots}) as server:
         server.start()
         notes = [f"the logical slot {name} was not carried over" for (name,) in server.query(LOGICAL_SLOTS)]
-        recorded = {name: server.query(RECORDED, name) for (name,) in server.query(DATABASES)}
+        recorded = {name: server.query(RECORDED, name) for name in server.databases()}
         server.query(RESET_EXTENSION_PATH)
         server.stop()
     handover.clean(old)

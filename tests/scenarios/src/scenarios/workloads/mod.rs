@@ -2,6 +2,7 @@
 pub mod load;
 pub mod s3;
 
+pub mod databases;
 pub mod mariadb;
 pub mod pooled_switchover;
 pub mod postgres_owner;

@@ -32,12 +32,11 @@ const FIXED: [&str; 5] =
     ["shadow_database", "dump_with_locale", "sorting", "declared_extensions", "extension_comment"];
 const OTHERS: [&str; 4] = ["roles", "further_users", "no_further_rights", "parallel_joins"];
 
-/// The guide's source. Its last rows arrive while the subscription runs.
+/// The guide's source.
 const DATA: &str = "CREATE EXTENSION vector; CREATE EXTENSION citext; CREATE SCHEMA sales;
 CREATE TABLE sales.item (id bigserial PRIMARY KEY, name citext, place geometry(Point, 4326), embedding vector(2));
 INSERT INTO sales.item (name, place, embedding) SELECT i, ST_Point(i % 90, 1, 4326), ARRAY[i, 1] FROM generate_series(1, 2000) i;
 INSERT INTO spatial_ref_sys (srid) VALUES (990002);";
-const LATE: &str = "INSERT INTO sales.item (name) VALUES ('late'); DELETE FROM sales.item WHERE id = 7";
 const SUMMARY: &str = "SELECT count(*), md5(string_agg(i::text, '' ORDER BY id)), \
                        (SELECT last_value FROM sales.item_id_seq) FROM sales.item i";
 
@@ -94,18 +93,17 @@ fn failures(platform: &Platform, service: &str, checks: &[&str]) -> Result<Strin
     shell(platform, &(script + ROWS))
 }
 
-/// Runs the guide's commands, each method into another database, and compares that with the source.
+/// Runs the guide's commands for dumps, each method into another database, and compares that with the source.
 fn guide(platform: &Platform) -> Result<()> {
     let blocks = GUIDE.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let blocks: Vec<String> = blocks.map(|block| block.replace("\n   ", "\n")).collect();
-    let [inventory, dump, pipe, publish, subscribe, finish] = blocks.as_slice() else {
+    let [.., inventory, dump, pipe] = blocks.as_slice() else {
         anyhow::bail!("the guide has {} blocks", blocks.len());
     };
     let (source, target) = (url(platform, "old", "dumper")?, url(platform, "orders", "app")?);
     let start = format!("set -e\nexport SOURCE='{source}/shop'\n");
     shell(platform, &format!("{start}psql -v ON_ERROR_STOP=1 \"$SOURCE\" -c \"{DATA}\"\n{inventory}"))?;
-    let replicated = format!("{publish}\n{subscribe}\npsql \"$SOURCE\" -c \"{LATE}\"\n{finish}");
-    for (database, commands) in [("restored", dump), ("piped", pipe), ("replicated", &replicated)] {
+    for (database, commands) in [("restored", dump), ("piped", pipe)] {
         let create =
             if database == "restored" { "SELECT".to_owned() } else { format!("CREATE DATABASE {database}") };
         let script = format!(

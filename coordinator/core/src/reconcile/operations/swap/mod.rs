@@ -24,7 +24,7 @@ use super::procedure;
 use super::reason::step::{cancelled, paused, service_gone};
 use super::step::Turn;
 use crate::facts::backups::{origin, warnings};
-use crate::facts::{jobs, layout_of, policy_of, restore};
+use crate::facts::{clones, jobs, layout_of, policy_of, restore};
 use crate::state::command::{Act, Advance};
 use crate::state::{
     ChildOrder, Host, INCOMPLETE_DATA, Member, NeedsOperator, OperationKind, Outcome, Service, State, Step,
@@ -102,6 +102,11 @@ pub fn next(turn: &Turn<'_>, step: &SwapStep) -> Option<Advance> {
     }
     if operation.cancel {
         return Some(abort(turn, step, Outcome::Cancelled, &cancelled()));
+    }
+    if let Some(source) = clones::refreshed_from(operation).filter(|_| !step.is_committed())
+        && let Err(why) = clones::consent(turn.state, turn.root(), &source.service)
+    {
+        return Some(abort(turn, step, Outcome::Failed, &why));
     }
     if matches!(operation.step, Step::Procedure { .. }) {
         return in_procedure(turn, step);
@@ -240,7 +245,7 @@ fn finish(turn: &Turn<'_>) -> Advance {
     let root = turn.root();
     let done =
         if start::is_dormant(turn.state, root) { reason::done_dormant(root) } else { reason::done(root) };
-    let kept = turn.state.kept.contains_key(&turn.id.0);
+    let kept = turn.state.kept.contains_key(&turn.id.0) && clones::refreshed_from(turn.operation).is_none();
     let status = if kept { reason::done_and_kept(turn.id.0, &done) } else { done };
     let next = workers::discard(turn, turn.end(Outcome::Done, status));
     match record_origin(turn) {

@@ -8,7 +8,7 @@ use muster_model::view::KeptReason;
 use serde_json::{Value, json};
 
 use super::{STEP_SPAN, capacity, is_replaced, is_up, reason, workers};
-use crate::facts::{restore, settings};
+use crate::facts::{clones, restore, settings};
 use crate::model::backup::BACKUP_ROLE;
 use crate::model::claims;
 use crate::reconcile::operations::step::Turn;
@@ -51,7 +51,7 @@ pub fn commit(turn: &Turn<'_>, why: KeptReason, spec: Option<Arc<ServiceSpec>>) 
     let unloaded = super::must_load(turn).then(|| super::mark_incomplete(true));
     let acts = close.into_iter().chain([Act::Swap(SwapChange::Reset { spec })]).chain(unloaded).collect();
     let mut result = turn.operation.result.clone().filter(Value::is_object).unwrap_or_else(|| json!({}));
-    result["kept"] = json!(keeps.then_some(set));
+    result["kept"] = json!((keeps && clones::refreshed_from(turn.operation).is_none()).then_some(set));
     Advance { result: Some(result), ..next.with_acts(root, acts) }
 }
 

@@ -1,0 +1,76 @@
+//! `muster import postgres`: moves a database in by logical replication (ADR 56).
+
+mod remote;
+mod report;
+mod source;
+
+use anyhow::Result;
+use serde_json::{Value, json};
+
+use self::remote::Remote;
+use self::report::{Phase, Report};
+use crate::app::App;
+use crate::args::PostgresCommand as Step;
+use crate::ask::Care;
+use crate::exit::{Exit, Failure};
+
+pub async fn run(app: &App, step: Step) -> Result<Exit> {
+    let (client, console) = (&app.client()?, &app.console);
+    let (target, from) = match &step {
+        Step::Check { target, from } => (target, Some(from)),
+        Step::Start { target, from, .. } => (target, from.as_ref()),
+        Step::Status(target) | Step::Finish(target) | Step::Abort { target, .. } => (target, None),
+    };
+    let (service, mut request) = (&target.service, json!({}));
+    if let Some(from) = from {
+        request = source::read(client, console, from, service).await?;
+    }
+    request["database"] = json!(target.database);
+    let remote = Remote { client, console, service };
+    let report = match step {
+        Step::Check { .. } => remote.call("check", &request).await?,
+        Step::Start { jobs, .. } => start(app, &remote, request, jobs).await?,
+        Step::Status(_) => remote.call("status", &request).await?,
+        Step::Finish(_) => {
+            app.agree(
+                Care::Disruptive,
+                &format!(
+                    "Switch to {service}? The source will reject all writes, so its clients must move too."
+                ),
+            )?;
+            remote.call("finish", &request).await?
+        }
+        Step::Abort { source_gone, .. } => {
+            app.agree(Care::Disruptive, "Delete what the import has copied? The source keeps its data.")?;
+            request["source_gone"] = source_gone.into();
+            remote.call("abort", &request).await?
+        }
+    };
+    let printed = if console.is_json() { console.json(&report) } else { console.say(report.text(service)) };
+    if report.problems.is_empty() {
+        return printed.map(|()| Exit::Ok);
+    }
+    Err(Failure::new(Exit::Refused, "the import cannot start; nothing was changed")
+        .code("import-not-ready")
+        .into())
+}
+
+async fn start(app: &App, remote: &Remote<'_>, mut request: Value, jobs: u8) -> Result<Report> {
+    if !request["source"].is_null() {
+        let report = remote.call("check", &request).await?;
+        if !report.problems.is_empty() {
+            return Ok(report);
+        }
+        (request["database"], request["total_bytes"], request["jobs"]) =
+            (json!(report.database), json!(report.total_bytes), json!(jobs));
+        app.console.note(Report { spec: Vec::new(), ..report }.text(remote.service));
+        app.agree(
+            Care::Disruptive,
+            "Start the copy? The source retains WAL until the target has read it, or until `abort`.",
+        )?;
+    }
+    let Report { database, phase, .. } = remote.call("prepare", &request).await?;
+    remote
+        .call(if phase == Phase::Copying { "follow" } else { "status" }, &json!({ "database": database }))
+        .await
+}

@@ -1,0 +1,1 @@
+"""The steps of `muster import postgres`. The CLI sends this package to the target's primary, and runs it there."""

@@ -1,0 +1,56 @@
+"""The state of an import. It is a row on the target, so it survives a failover."""
+
+import json
+from dataclasses import asdict, dataclass, field
+
+from .session import Connection, Json, Refused, connect, psycopg, value
+
+COPYING, FOLLOWING, SWITCHING, DONE, ABORTING = "copying", "following", "switching", "done", "aborting"
+# The first key of the advisory locks.
+LOCKS = 7237129
+
+
+@dataclass
+class Import:
+    database: str
+    owner: str
+    # Of the staging database, the subscription, the slot, the publication, and a schema on both servers.
+    name: str
+    conninfo: str
+    jobs: int
+    phase: str = COPYING
+    step: str = ""
+    total_bytes: int = 0
+    schema: dict[str, str] = field(default_factory=dict)
+    error: Json | None = None
+    result: Json = field(default_factory=dict)
+    format: int = 1
+
+    def save(self, control: Connection) -> None:
+        control.execute("CREATE TABLE IF NOT EXISTS muster.imports (database text PRIMARY KEY, state json NOT NULL)")
+        control.execute("INSERT INTO muster.imports VALUES (%s, %s) ON CONFLICT (database) DO UPDATE SET state = excluded.state",
+                        (self.database, json.dumps(asdict(self))))
+
+    def source(self, **parameters: str) -> Connection:
+        return connect(self.conninfo, application_name=self.name, **parameters)
+
+
+def load(control: Connection) -> dict[str, Import]:
+    if not value(control, "SELECT to_regclass('muster.imports')"):
+        return {}
+    return {database: Import(**state) for database, state in control.execute("SELECT database, state FROM muster.imports")}
+
+
+def holder(control: Connection, database: str) -> int | None:
+    """The session of the step that is running."""
+    pid: int | None = value(control, """SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND granted AND classid = %s
+                                        AND objid = hashtext(%s)::oid""", LOCKS, database)
+    return pid
+
+
+def lock(control: Connection, database: str) -> None:
+    """Held until the session ends."""
+    try:
+        control.execute("SET LOCAL lock_timeout = '5s'; SELECT pg_advisory_lock(%s, hashtext(%s))", (LOCKS, database))
+    except psycopg.errors.LockNotAvailable:
+        raise Refused("import-busy", f"another step of the import into {database} is running", "see `muster import postgres status`") from None

@@ -1,0 +1,142 @@
+"""Copies the slot's snapshot into the staging database with pg_dump and pg_restore, and subscribes to the later changes.
+
+Unlike the first copy of a subscription, this builds the indexes after the rows.
+"""
+
+import os
+import re
+import secrets
+import subprocess
+import tempfile
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from pathlib import Path
+
+from . import catalog, teardown
+from .record import FOLLOWING, Import
+from .session import Connection, Refused, column, local, psycopg, run, sql, value
+
+# Each of the largest tables gets a pipe of its own.
+SEPARATE_MAX = 64
+SCHEMAS = "SELECT extname, extnamespace::regnamespace::text FROM pg_extension"
+
+
+def copy(control: Connection, job: Import) -> None:
+    def begin(step: str) -> None:
+        job.step = step
+        job.save(control)
+
+    begin("preparing")
+    teardown.on_target(control, job)
+    with job.source() as source, tempfile.TemporaryDirectory() as scratch:
+        teardown.at_source(source, job)
+        job.schema = catalog.fingerprint(source)
+        login = _create_staging(control, source, job)
+        _publish(source, job)
+        begin("waiting for the source's open transactions")
+        with job.source(replication="database") as exporter:
+            exporter.execute("SET lock_timeout = 0")
+            snapshot = exporter.execute(f"CREATE_REPLICATION_SLOT {job.name} LOGICAL pgoutput EXPORT_SNAPSHOT").fetchone()[2]
+            tools = _Tools(job, login, snapshot, Path(scratch))
+            begin("copying the schema")
+            tools.save_schema()
+            tools.restore_schema("--section=pre-data")
+            begin("copying the rows")
+            tools.copy_rows(catalog.relations(source, "relkind = 'r' AND pg_table_size(oid) > 16e6")[:SEPARATE_MAX])
+        begin("building the indexes")
+        tools.restore_schema("--section=post-data", f"--jobs={job.jobs}")
+    begin("analyzing")
+    with local(job.name) as staging:
+        run(control, "ALTER DATABASE {} CONNECTION LIMIT 0", job.name)
+        teardown.disconnect(staging, job.name)
+        staging.execute("ANALYZE")
+        run(control, "DROP ROLE {}", job.name)
+        # An asynchronous commit would be confirmed to the source before a standby has it.
+        statement = "CREATE SUBSCRIPTION {0} CONNECTION {1} PUBLICATION {0} WITH (create_slot = false, copy_data = false, synchronous_commit = on)"
+        staging.execute(sql.SQL(statement).format(sql.Identifier(job.name), job.conninfo))
+    job.phase = FOLLOWING
+    begin("")
+
+
+def _publish(source: Connection, job: Import) -> None:
+    """The table `marker` shows how far the target has applied."""
+    run(source, """CREATE SCHEMA {0}; CREATE TABLE {0}.marker (token text PRIMARY KEY); INSERT INTO {0}.marker VALUES ('');
+                   CREATE PUBLICATION {0} FOR TABLE {0}.marker""", job.name)
+    for table in catalog.relations(source, catalog.REPLICATED):
+        source.execute(f"ALTER PUBLICATION {job.name} ADD TABLE ONLY {table}")
+
+
+def _create_staging(control: Connection, source: Connection, job: Import) -> str:
+    """Returns the login for pg_restore. It is no superuser, because a dump is code from the source."""
+    with local(job.database) as declared:
+        teardown.require_empty(declared, job)
+    teardown.disconnect(control, job.database)
+    run(control, "CREATE DATABASE {} TEMPLATE {} OWNER {}", job.name, job.database, job.owner)
+    with local(job.name) as staging:
+        theirs = dict(source.execute(SCHEMAS).fetchall())
+        for name, schema in staging.execute(SCHEMAS).fetchall():
+            # The dump creates it again, in the source's schema.
+            if theirs.get(name, schema) != schema:
+                run(staging, "DROP EXTENSION IF EXISTS {} CASCADE", name)
+    password = secrets.token_hex(16)
+    control.execute(sql.SQL("CREATE ROLE {} LOGIN PASSWORD {} IN ROLE {}").format(sql.Identifier(job.name), password, sql.Identifier(job.owner)))
+    address = re.findall(r"connect_address: ([\d.]+):", Path("/muster/patroni.yml").read_text())[0]
+    encryption = "require" if value(control, "SELECT true FROM pg_hba_file_rules WHERE type = 'hostssl'") else "disable"
+    return f"host={address} dbname={job.name} user={job.name} password={password} sslmode={encryption} options='-c synchronous_commit=off'"
+
+
+def _without_password(conninfo: str, name: str) -> tuple[str, dict[str, str]]:
+    """A tool's argument, and its environment."""
+    parameters = psycopg.conninfo.conninfo_to_dict(conninfo, application_name=name)
+    environment = {**os.environ, "PGPASSWORD": parameters.pop("password", "")}
+    return f"--dbname={psycopg.conninfo.make_conninfo(**parameters)}", environment
+
+
+class _Tools:
+    def __init__(self, job: Import, login: str, snapshot: str, scratch: Path) -> None:
+        source, self.dump_environment = _without_password(job.conninfo, job.name)
+        target, self.restore_environment = _without_password(login, job.name)
+        self.job, self.archive, self.selection = job, scratch / "schema", scratch / "selection"
+        self.dump = ["pg_dump", source, "--no-password", f"--snapshot={snapshot}", "--format=custom", "--no-publications", "--no-subscriptions"]
+        if "extension pg_cron" in job.schema:
+            self.dump += ["--exclude-extension=pg_cron", "--exclude-schema=cron"]
+        self.restore = ["pg_restore", target, f"--role={job.owner}", "--no-owner", "--no-acl", "--no-tablespaces", "--exit-on-error"]
+
+    def save_schema(self) -> None:
+        _output([*self.dump, "--section=pre-data", "--section=post-data", f"--file={self.archive}"], self.dump_environment)
+        with local(self.job.name) as staging:
+            present = "|".join(map(re.escape, column(staging, "SELECT nspname FROM pg_namespace")))
+        skipped = re.compile(rf"\d+; \d+ \d+ (EVENT TRIGGER|COMMENT - (EXTENSION|EVENT TRIGGER)|SCHEMA - ({present})) ")
+        entries = _output(["pg_restore", "--list", str(self.archive)], self.restore_environment).split("\n")
+        self.selection.write_text("\n".join(entry for entry in entries if not skipped.match(entry)))
+
+    def restore_schema(self, *options: str) -> None:
+        _output([*self.restore, *options, f"--use-list={self.selection}", str(self.archive)], self.restore_environment)
+
+    def copy_rows(self, large: list[str]) -> None:
+        parts = [[f"--table={table}"] for table in large] + [[f"--exclude-table-data={table}" for table in large]]
+        pool = ThreadPoolExecutor(self.job.jobs)
+        try:
+            for done in as_completed([pool.submit(self._pipe, part) for part in parts]):
+                done.result()
+        finally:
+            pool.shutdown(wait=False, cancel_futures=True)
+
+    def _pipe(self, selection: list[str]) -> None:
+        command = [*self.dump, "--section=data", "--compress=0", *selection]
+        with tempfile.TemporaryFile() as errors:
+            with subprocess.Popen(command, env=self.dump_environment, stdout=subprocess.PIPE, stderr=errors) as dump:
+                restore = subprocess.run(self.restore, env=self.restore_environment, stdin=dump.stdout, stderr=errors, check=False)
+            errors.seek(0)
+            if dump.returncode or restore.returncode:
+                raise _failure(errors.read())
+
+
+def _output(command: list[str], environment: dict[str, str]) -> str:
+    done = subprocess.run(command, env=environment, capture_output=True, check=False)
+    if done.returncode:
+        raise _failure(done.stderr)
+    return done.stdout.decode(errors="replace")
+
+
+def _failure(output: bytes) -> Refused:
+    return Refused("import-copy-failed", output.decode(errors="replace").strip()[:1500], "remove the cause, and run `start` again")

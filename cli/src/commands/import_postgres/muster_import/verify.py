@@ -1,0 +1,55 @@
+"""Compares the tables of both servers while the source is in use."""
+
+import secrets
+import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from . import catalog, fence
+from .record import Import
+from .session import Connection, Refused, emit, local, value
+
+CATCH_UP_SECONDS = 60
+# The longest that a table's writers wait for the target.
+LOCKED_SECONDS = 2
+SNAPSHOT = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT"
+COLUMNS = "SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped"
+
+
+def catch_up(source: Connection, staging: Connection, job: Import, seconds: float) -> None:
+    """Returns when the target has applied all that the source has committed."""
+    token, deadline = secrets.token_hex(8), time.monotonic() + seconds
+    source.execute(f"UPDATE {job.name}.marker SET token = '{token}'")
+    while value(staging, f"SELECT token FROM {job.name}.marker") != token:
+        if time.monotonic() > deadline:
+            raise Refused("import-behind", "the target has not caught up with the source",
+                          "see `muster import postgres status` and the target's log, and try again when the source has fewer writes")
+        time.sleep(0.005)
+
+
+def compare(source: Connection, staging: Connection, job: Import) -> tuple[int, int]:
+    """Returns the numbers of tables and rows."""
+    tables, rows = catalog.relations(source, catalog.REPLICATED), 0
+    with job.source() as theirs, local(job.name) as ours, job.source() as locker, ThreadPoolExecutor(2) as pool:
+        # The source releases the lock if this host fails.
+        locker.execute(f"SET idle_in_transaction_session_timeout = '{LOCKED_SECONDS + 1}s'")
+
+        def take_snapshots(table: str) -> None:
+            catch_up(source, staging, job, CATCH_UP_SECONDS)
+            with locker.transaction():
+                locker.execute(f"{fence.LOCK_TIMEOUT}; LOCK TABLE ONLY {table} IN SHARE MODE")
+                catch_up(source, staging, job, LOCKED_SECONDS)
+                for db in (theirs, ours):
+                    db.execute(f"{SNAPSHOT} FROM ONLY {table} LIMIT 0")
+
+        for number, table in enumerate(tables, 1):
+            emit(progress=f"comparing table {number} of {len(tables)}, {table}")
+            row = f"ROW({value(source, COLUMNS, table) or ''})::text"
+            query = f"SELECT ARRAY[count(*), sum(('x' || md5(convert_to({row}, 'UTF8')))::bit(64)::bigint)] FROM ONLY {table}; COMMIT"
+            fence.retried(table, partial(take_snapshots, table))
+            expected, found = pool.map(value, (theirs, ours), (query, query))
+            if expected != found:
+                raise Refused("import-mismatch", f"the contents of {table} differ: {expected[0]} rows at the source, {found[0]} in the target",
+                              "run `abort`, and then `start` again")
+            rows += int(found[0])
+    return len(tables), rows

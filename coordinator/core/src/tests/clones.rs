@@ -1,0 +1,108 @@
+//! Refreshes of clones, and rehearsals.
+
+use muster_model::backup::OrderState;
+use muster_model::image::pin::Content;
+use muster_model::image::query::Pin;
+use muster_model::time::Millis;
+use muster_model::view::OperationState;
+use muster_property::committed;
+use serde_json::{Value, json};
+
+use super::health::status;
+use super::outages::fixture;
+use super::restores::{backed_up, ids};
+use super::runs::with;
+use super::{World, name};
+use crate::facts::clones::last_refresh;
+use crate::kinds::Rehearsal;
+use crate::query::restore::{Request, restore};
+use crate::reconcile::rehearsal;
+use crate::state::format::{decode_state, encode_state};
+
+fn services(more: &Value) -> Value {
+    let backups = json!({ "kind": "backup", "image": "muster/backup:3" });
+    with(
+        json!({ "db": { "kind": "postgres", "mode": "single", "backup": true }, "muster-backup": backups }),
+        more,
+    )
+}
+
+fn staging(settings: &Value) -> Value {
+    services(&json!({ "staging": with(json!({ "kind": "postgres", "mode": "single" }), settings) }))
+}
+
+fn refreshes(world: &World) -> usize {
+    world.state.operations.values().filter(|it| it.kind.swaps_data()).count()
+}
+
+#[test]
+fn a_service_that_stops_being_a_clone_keeps_its_data() {
+    let mut world = backed_up("db", &staging(&json!({ "copy_of": "db" })));
+    let before = ids(&world.state, "staging");
+    world.programs.backups.hang_at = Some(OrderState::Running);
+    let id = world.start_restore("db", Some("staging"));
+    world.run_until("a worker", |state| !ids(state, "staging-restore").is_empty());
+    world.apply_with_backups(&staging(&json!({})), &json!({ "verify": "never" }));
+    world.programs.backups.hang_at = None;
+    assert_eq!((world.await_end(id), ids(&world.state, "staging")), (OperationState::Failed, before));
+    let in_place = Request { service: name("staging"), ..world.restore_request("db", None) };
+    let code = |request| restore(&world.state, request, world.now).unwrap_err().code().to_owned();
+    assert_eq!(
+        [in_place, world.restore_request("db", Some("staging"))].map(code),
+        ["not-a-clone", "restore-name-taken"]
+    );
+}
+
+#[test]
+fn a_failed_refresh_is_a_problem_until_the_next_one() {
+    let mut world = backed_up("db", &staging(&json!({ "copy_of": "db", "refresh": "hourly" })));
+    let next = |world: &mut World| {
+        world.now = world.now.after(Millis::seconds(3_600));
+        world.run_until("a refresh", |state| {
+            last_refresh(state, &name("staging")).is_some_and(|(_, it)| it.outcome.is_none())
+        });
+        last_refresh(&world.state, &name("staging")).unwrap().0.0
+    };
+    let is_reported =
+        |world: &World| status(&world.state).problems.iter().any(|it| it.id == "refresh/staging");
+    world.programs.backups.fail_stages = true;
+    next(&mut world);
+    world.run_for(Millis::seconds(60));
+    assert!(refreshes(&world) == 1 && is_reported(&world));
+    world.programs.backups.fail_stages = false;
+    let id = next(&mut world);
+    assert_eq!(world.await_swap(id), OperationState::Done);
+    world.run_for(Millis::seconds(60));
+    assert!(refreshes(&world) == 2 && !is_reported(&world) && world.state.kept.is_empty());
+}
+
+#[test]
+fn a_rehearsal_has_nothing_of_production_and_ends_without_its_leader() {
+    let web = json!({
+        "kind": "app", "image": "web:1", "networks": ["dbnet"], "uses": ["db"], "egress": true, "volumes": ["data:/data"],
+        "jobs": { "migrate": { "command": ["migrate"], "run": "before-rollout" } },
+    });
+    let mut world = backed_up("db", &services(&json!({})));
+    world.apply_with_backups(&services(&json!({ "web": web })), &json!({ "verify": "never" }));
+    let content = Content::Local { fingerprint: "sha256:a".to_owned(), architecture: "amd64".to_owned() };
+    let (_, jobs) =
+        rehearsal::plan(&world.state, &name("web"), Pin { image: "web:2".to_owned(), content }, 7, world.now)
+            .unwrap();
+    world.must(jobs[0].create.clone());
+    world.run_until("a clone", |state| !ids(state, "db-rehearsal").is_empty());
+    let mut stored = world.state.clone();
+    stored.members.retain(|_, _| false);
+    let stored =
+        decode_state(&committed(&fixture("state-5-rehearsal.json"), || encode_state(&stored))).unwrap();
+    let job = &stored.services[&jobs[0].service].spec;
+    assert!(Rehearsal::of(job).is_some_and(|it| it.sources.len() == 1));
+    let settings = &world.state.services[&jobs[0].service].spec.settings;
+    assert!(
+        settings["networks"] == json!(["muster-backup"])
+            && ["egress", "volumes"].iter().all(|key| !settings.contains_key(*key))
+    );
+    world.run_for(rehearsal::LEASE);
+    world.run_until("the removal", |state| {
+        state.services.keys().all(|name| !name.as_str().contains("rehearsal"))
+    });
+}

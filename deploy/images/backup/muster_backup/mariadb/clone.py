@@ -1,0 +1,64 @@
+"""Turns restored data into a clone: without the original's credentials, and without any trace of the masked values."""
+import re
+import shutil
+import subprocess
+
+from .. import mask, process
+from ..config import WORK, Config
+from ..driver import Result, Run
+from ..errors import Failure
+from . import server
+from .client import Client, data_directory
+
+DUMP = WORK / "masked.sql"
+SYSTEM_DATABASES = {"information_schema", "muster", "mysql", "performance_schema", "sys"}
+ISOLATE = """UPDATE mysql.global_priv
+        SET Priv=JSON_SET(JSON_REMOVE(Priv, '$.auth_or'), '$.plugin', 'mysql_native_password', '$.authentication_string', 'invalid')
+        WHERE (User, Host) NOT IN (('mysql', 'localhost'), ('root', 'localhost'), ('mariadb.sys', 'localhost')) AND Host<>'';
+    TRUNCATE mysql.servers; UPDATE mysql.event SET status='DISABLED'; DROP TABLE IF EXISTS muster.events"""
+ERROR = re.compile(r"^ERROR \d+ \((?P<state>\w{5})\) at line (?P<line>\d+): (?P<message>.*)", re.MULTILINE)
+
+
+def prepare(config: Config, run: Run, result: Result) -> None:
+    scripts: dict[str, str] = run.work["mask"]
+    with server.running(config, "--max-statement-time=0") as client:
+        result.warnings += mask.uncovered(scripts, {name for (name,) in client.rows("SHOW DATABASES")} - SYSTEM_DATABASES)
+        for *_, xid in client.rows("XA RECOVER FORMAT='SQL'"):
+            client.rows(f"XA ROLLBACK {xid}")
+        client.rows(ISOLATE)
+        if not scripts:
+            return
+        run.progress("masking")
+        for database, script in scripts.items():
+            _run_script(client, database, script)
+        # Histograms contain values.
+        client.rows("TRUNCATE mysql.column_stats")
+        run.progress("rewriting the tables")
+        process.run(client.argv("mariadb-dump", "--all-databases", "--routines", "--events", "--hex-blob", "--skip-lock-tables", "--max-allowed-packet=1G",
+                                "--flush-privileges", "--default-character-set=utf8mb4", f"--result-file={DUMP}"))
+    _reload(config)
+    result.checks += [f"masked and rewrote {database}" for database in scripts]
+
+
+def _run_script(client: Client, database: str, script: str) -> None:
+    # The COMMIT ends a transaction that the script has left open, and that would otherwise be rolled back silently.
+    argv = client.argv("mariadb", "--batch", "--default-character-set=utf8mb4", f"--database={database}")
+    done = subprocess.run(argv, input=f"{script}\n;\nCOMMIT;", text=True, errors="replace", stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=False)
+    if done.returncode:
+        raise mask.failure(database, found.groupdict() if (found := ERROR.search(done.stderr)) else {})
+
+
+def _reload(config: Config) -> None:
+    """Old values remain in free pages, in the undo and redo logs and in the doublewrite buffer, so all files are replaced."""
+    shutil.rmtree(data_directory(config))
+    _, defaults, directory, *_ = server.command(config)
+    process.run(["mariadb-install-db", defaults, directory, "--default-time-zone=+00:00", "--innodb-buffer-pool-size=128M", "--skip-test-db",
+                 "--skip-name-resolve", "--auth-root-authentication-method=socket", "--auth-root-socket-user=mysql"])
+    with server.running(config, "--max-statement-time=0") as client, open(DUMP, "rb") as dump:
+        done = subprocess.run(client.argv("mariadb", "--binary-mode", "--max-allowed-packet=1G"), stdin=dump, capture_output=True, check=False)
+    if done.returncode:
+        # The rest of the message can quote rows.
+        codes = re.findall(r"^ERROR \d+", done.stderr.decode(errors="replace"), re.MULTILINE)
+        raise Failure("mask-failed", f"the masked data could not be loaded again: {' '.join(codes[-1:])}", "check that a dump of the original loads")
+    DUMP.unlink()
+    shutil.rmtree(server.TEMPORARY)

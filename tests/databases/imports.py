@@ -1,0 +1,110 @@
+"""`muster import postgres`."""
+
+import json
+
+import lab
+import source as sources
+from browser import wait
+from lab import background, muster, run, sql, view
+from source import PASSWORD
+
+
+def step(line, **options):
+    return muster(f"import postgres {line}", stdin=PASSWORD, **options)
+
+
+def staging_size():
+    return int(lab.superuser("db", "SELECT coalesce(sum(pg_database_size(oid)), 0) FROM pg_database WHERE datname ~ 'muster_import'"))
+
+
+def writer(source, password, database):
+    return background(lab.client("python", "-c", (lab.HERE / "writer.py").read_text(), source, password, lab.url("db", database)))
+
+
+def result(process):
+    writes = json.loads(process.communicate(timeout=60)[0])
+    assert writes["lost"] == 0 and writes["acked"] > 40 and writes["max_gap_ms"] <= 10_000, writes
+    return writes
+
+
+def refusals():
+    """Each leaves the source writable."""
+    with sources.running("small") as source:
+        def refused(says):
+            step("finish db", code=1, says=says)
+            source.sql("INSERT INTO writes DEFAULT VALUES")
+
+        host, port = source.url.split("@")[1].split("/")[0].split(":")
+        run(lab.inside(lab.members("db-proxy")[0], "timeout", "2", "bash", "-c", f": </dev/tcp/{host}/{port}"), code=124)
+        source.sql("CREATE TABLE keyless (id int)")
+        lab.note(step(f"start db --from {source.url}", code=3, says="public.keyless"))
+        source.sql("ALTER TABLE keyless REPLICA IDENTITY FULL")
+        step(f"check db --from {source.url}", says="unlogged tables")
+        muster(f"import postgres check db --from {source.url}", stdin="wrong", code=1, says="password authentication failed")
+        assert not source.slots()
+        step(f"start db --from {source.url}", says="is copied")
+        name = view("import postgres status db")["name"]
+        sql(lab.url("db", "small"), "CREATE TABLE early ()")
+        refused("no longer empty")
+        sql(lab.url("db", "small"), "DROP TABLE early")
+        lab.superuser("db", f"\\c {name}\nINSERT INTO keyless VALUES (1)")
+        refused("public.keyless differ")
+        lab.superuser("db", f"\\c {name}\nDELETE FROM keyless")
+        with background([*source.psql, "small", "owner"], "BEGIN; INSERT INTO keyless VALUES (2) RETURNING id;") as open_transaction:
+            open_transaction.stdout.readline()
+            refused("long transaction")
+        source.sql("ALTER TABLE writes ADD note text")
+        refused("public.writes")
+        for _ in range(2):
+            step("abort db")
+        assert not source.slots() and not staging_size() and not source.sql(f"SELECT to_regnamespace('{name}')")
+
+
+def under_writes():
+    """The command is killed during the copy, the primary's host loses power, and the primary changes again during replication."""
+    slots = {member["host"]: member["slot"]["index"] for member in lab.members("db")}
+    if lab.primary("db")["host"] == "h1":
+        muster(f"service switchover db --to {slots['h2']}")
+    with sources.running("shop") as source:
+        source.sql(sources.GIGABYTE)
+        lab.settle()
+        start, host = ["env", f"PGPASSWORD={PASSWORD}", *lab.MUSTER, "import", "postgres", "start", "db", "--from", source.url], lab.primary("db")["host"]
+        with writer(source.url, PASSWORD, "shop") as app:
+            with background(start):
+                wait("the copy", lambda: staging_size() > 50e6)
+            with background(start) as command:
+                wait("the copy", lambda: staging_size() > 250e6)
+                assert "planted" not in run(lab.inside(lab.primary("db"), "sh", "-c", "cat /proc/[0-9]*/cmdline"), code=None)
+                assert view("import postgres status db")["phase"] == "copying"
+                run([f"{lab.BIN}/testbed", "kill", host])
+                try:
+                    lab.note(command.communicate(timeout=600)[0])
+                finally:
+                    run([f"{lab.BIN}/testbed", "start", host])
+                assert command.returncode == 0
+            lab.settle()
+            muster("service switchover db")
+            lab.settle()
+            with background([*lab.MUSTER, "import", "postgres", "finish", "db"]) as command:
+                assert "comparing" in command.stdout.readline()
+            lab.note(step("finish db", says="matched"))
+            writes = result(app)
+        step("finish db", says="has moved")
+        step("abort db", code=1, says="has taken over")
+        assert not source.slots() and "planted" not in muster("logs db --tail 5000").replace("planted_query_text", "")
+        source.sql("DELETE FROM part", code=3, says="has moved")
+    kept = sql(lab.url("db", "shop"), "SELECT count(*) FROM bulk; TABLE names; SELECT encode(lo_get(object), 'escape') FROM cache; ALTER TABLE part OWNER TO app")
+    assert kept == "1900000\nZoë\nlarge", kept
+    lab.assert_unrecorded("pass:word")
+    return writes
+
+
+def between_services():
+    """A major upgrade."""
+    old = {"kind": "postgres", "version": 15, "members": 2, "backup": False, "parameters": {"wal_level": "logical"}, "users": [{"name": "app", "replication": True}]}
+    with lab.services(old=old):
+        sql(lab.url("old"), sources.SCHEMA)
+        with writer(lab.url("old"), muster("conn old --part password"), "upgraded") as app:
+            step("start db --from old --database upgraded")
+            step("finish db")
+            return result(app)
