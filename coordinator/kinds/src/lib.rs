@@ -25,11 +25,11 @@ pub mod tracing;
 mod writer;
 
 pub use app::{
-    AppVolume, command as app_command, empty_references, mounted_paths, one_off_job, schedule_problem,
-    timezone_problem, volumes as app_volumes,
+    AppVolume, command as app_command, empty_references, mounted_paths, one_off_job, volumes as app_volumes,
 };
 pub use job::EXIT as JOB_EXIT;
 pub use job::rehearsal::Rehearsal;
+pub use kind::prerequisites::{schedule_problem, timezone_problem};
 pub use writer::IMAGE as WRITER_IMAGE;
 
 use muster_model::ids::Name;

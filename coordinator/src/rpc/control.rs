@@ -10,6 +10,7 @@ mod conn;
 mod coordinators;
 mod doctor;
 mod exec;
+mod fields;
 mod host_access;
 mod images;
 mod import;
@@ -41,14 +42,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use muster_core::apply::CLIENT_LEN_MAX;
 use muster_core::plan::secrets::{list as list_passwords, list_declared};
 use muster_core::query::spec_file::Options;
 use muster_core::query::{dry_run, explain, view as views, what_if};
-use muster_core::state::command::Caller;
 use muster_core::state::key_holders;
 use muster_core::state::{Host, State};
-use muster_model::ids::{HostId, Name, OperationId, Slot};
+use muster_model::ids::{HostId, OperationId, Slot};
 use muster_model::spec::PlatformSpec;
 use muster_model::time::Timestamp;
 use muster_model::view::{CoordinatorView, Diagnostic, PlanView, Staleness};
@@ -56,7 +55,6 @@ use muster_proto::control as pb;
 use muster_proto::control::control_server::Control;
 use muster_runtime::access;
 use muster_runtime::audit::Audit;
-use muster_runtime::rpc::SPEC_MAX;
 use muster_runtime::simulated;
 use muster_spec::Parsed;
 use serde::Serialize;
@@ -71,6 +69,7 @@ use crate::lifecycle::run::Parts;
 use crate::rpc::errors;
 use crate::rpc::validate::{self, judge_with};
 use client::Client;
+use fields::{actor, audited, caller, limited, name};
 
 /// Longest wait for a state that reflects everything acknowledged before the call.
 const READ: Duration = Duration::from_secs(5);
@@ -185,45 +184,10 @@ fn planned(plan: &PlanView, index: u64) -> Response<pb::PlanReply> {
     Response::new(pb::PlanReply { diagnostics: Bytes::new(), plan: json(plan), index })
 }
 
-fn name(field: &str, text: &str) -> Result<Name, Status> {
-    Name::new(text).map_err(|error| Status::invalid_argument(format!("{field}: {error}")))
-}
-
 /// The host that this field of a request names.
 fn host_of<'a>(state: &'a State, field: &str, text: &str) -> Result<(&'a HostId, &'a Host), Status> {
     let host = name(field, text)?;
     state.host_named(&host).ok_or_else(|| Status::not_found(format!("there is no host `{host}`")))
-}
-
-/// The part of an operator's words that the audit log keeps.
-fn audited(words: &str) -> String {
-    words.chars().take(200).collect()
-}
-
-/// Who calls, if the call is to have no second effect when it is repeated.
-fn caller(caller: Option<pb::Caller>) -> Result<Option<Caller>, Status> {
-    let Some(pb::Caller { client, serial }) = caller.filter(|one| !one.client.is_empty()) else {
-        return Ok(None);
-    };
-    if client.len() > CLIENT_LEN_MAX {
-        let long = format!("caller.client: {} bytes, the limit is {CLIENT_LEN_MAX}", client.len());
-        return Err(Status::invalid_argument(long));
-    }
-    Ok(Some(Caller { client, serial }))
-}
-
-fn actor<T>(request: &Request<T>) -> Result<String, Status> {
-    Ok(access::identity(request)?.to_string())
-}
-
-fn limited(yaml: &str) -> Result<(), Status> {
-    if yaml.len() > SPEC_MAX {
-        return Err(Status::invalid_argument(format!(
-            "the file has {} bytes, the limit is {SPEC_MAX}",
-            yaml.len()
-        )));
-    }
-    Ok(())
 }
 
 #[tonic::async_trait]

@@ -140,9 +140,7 @@ pub fn restore(state: &State, request: Request, now: Timestamp) -> Result<Accept
         let kind = OperationKind::Restore(Box::new(RestoreSpec { source, created: true, lost: Vec::new() }));
         return Ok(Accepted { spec: Some(with_service(platform, &service, spec)), service, kind, stopped });
     };
-    if is_copy {
-        clones::consent(state, &service, &source.service)?;
-    }
+    let consent = is_copy.then(|| clones::consent(state, &service, &source.service));
     let lost: Vec<HostId> = if confirm_lost { unreachable_hosts(state, &service) } else { Vec::new() };
     let kind = OperationKind::Restore(Box::new(RestoreSpec { source, created: false, lost }));
     is_free(state, &service, row, &kind)?;
@@ -155,6 +153,7 @@ pub fn restore(state: &State, request: Request, now: Timestamp) -> Result<Accept
         None if !(has_key && is_unavailable(state, &service)) => return Err(unknown),
         _ => {}
     }
+    consent.transpose()?;
     if settings::is_rejected(row, row.revision) {
         return Err(settings_rejected(&service));
     }

@@ -22,13 +22,14 @@ use crate::state::format::{decode_state, encode_state};
 fn services(more: &Value) -> Value {
     let backups = json!({ "kind": "backup", "image": "muster/backup:3" });
     with(
-        json!({ "db": { "kind": "postgres", "mode": "single", "backup": true }, "muster-backup": backups }),
+        json!({ "pg-main": { "kind": "postgres", "mode": "single", "backup": true }, "muster-backup": backups }),
         more,
     )
 }
 
-fn staging(settings: &Value) -> Value {
-    services(&json!({ "staging": with(json!({ "kind": "postgres", "mode": "single" }), settings) }))
+/// The fake engines know only these two names.
+fn with_clone(settings: &Value) -> Value {
+    services(&json!({ "auth-db": with(json!({ "kind": "postgres", "mode": "single" }), settings) }))
 }
 
 fn refreshes(world: &World) -> usize {
@@ -37,34 +38,34 @@ fn refreshes(world: &World) -> usize {
 
 #[test]
 fn a_service_that_stops_being_a_clone_keeps_its_data() {
-    let mut world = backed_up("db", &staging(&json!({ "copy_of": "db" })));
-    let before = ids(&world.state, "staging");
+    let mut world = backed_up("pg-main", &with_clone(&json!({ "copy_of": "pg-main" })));
+    let before = ids(&world.state, "auth-db");
     world.programs.backups.hang_at = Some(OrderState::Running);
-    let id = world.start_restore("db", Some("staging"));
-    world.run_until("a worker", |state| !ids(state, "staging-restore").is_empty());
-    world.apply_with_backups(&staging(&json!({})), &json!({ "verify": "never" }));
+    let id = world.start_restore("pg-main", Some("auth-db"));
+    world.run_until("a worker", |state| !ids(state, "auth-db-restore").is_empty());
+    world.apply_with_backups(&with_clone(&json!({})), &json!({ "verify": "never" }));
     world.programs.backups.hang_at = None;
-    assert_eq!((world.await_end(id), ids(&world.state, "staging")), (OperationState::Failed, before));
-    let in_place = Request { service: name("staging"), ..world.restore_request("db", None) };
+    assert_eq!((world.await_end(id), ids(&world.state, "auth-db")), (OperationState::Failed, before));
+    let in_place = Request { service: name("auth-db"), ..world.restore_request("pg-main", None) };
     let code = |request| restore(&world.state, request, world.now).unwrap_err().code().to_owned();
     assert_eq!(
-        [in_place, world.restore_request("db", Some("staging"))].map(code),
+        [in_place, world.restore_request("pg-main", Some("auth-db"))].map(code),
         ["not-a-clone", "restore-name-taken"]
     );
 }
 
 #[test]
 fn a_failed_refresh_is_a_problem_until_the_next_one() {
-    let mut world = backed_up("db", &staging(&json!({ "copy_of": "db", "refresh": "hourly" })));
+    let mut world = backed_up("pg-main", &with_clone(&json!({ "copy_of": "pg-main", "refresh": "hourly" })));
     let next = |world: &mut World| {
         world.now = world.now.after(Millis::seconds(3_600));
         world.run_until("a refresh", |state| {
-            last_refresh(state, &name("staging")).is_some_and(|(_, it)| it.outcome.is_none())
+            last_refresh(state, &name("auth-db")).is_some_and(|(_, it)| it.outcome.is_none())
         });
-        last_refresh(&world.state, &name("staging")).unwrap().0.0
+        last_refresh(&world.state, &name("auth-db")).unwrap().0.0
     };
     let is_reported =
-        |world: &World| status(&world.state).problems.iter().any(|it| it.id == "refresh/staging");
+        |world: &World| status(&world.state).problems.iter().any(|it| it.id == "refresh/auth-db");
     world.programs.backups.fail_stages = true;
     next(&mut world);
     world.run_for(Millis::seconds(60));
@@ -79,17 +80,17 @@ fn a_failed_refresh_is_a_problem_until_the_next_one() {
 #[test]
 fn a_rehearsal_has_nothing_of_production_and_ends_without_its_leader() {
     let web = json!({
-        "kind": "app", "image": "web:1", "networks": ["dbnet"], "uses": ["db"], "egress": true, "volumes": ["data:/data"],
+        "kind": "app", "image": "web:1", "networks": ["dbnet"], "uses": ["pg-main"], "egress": true, "volumes": ["data:/data"],
         "jobs": { "migrate": { "command": ["migrate"], "run": "before-rollout" } },
     });
-    let mut world = backed_up("db", &services(&json!({})));
+    let mut world = backed_up("pg-main", &services(&json!({})));
     world.apply_with_backups(&services(&json!({ "web": web })), &json!({ "verify": "never" }));
     let content = Content::Local { fingerprint: "sha256:a".to_owned(), architecture: "amd64".to_owned() };
     let (_, jobs) =
         rehearsal::plan(&world.state, &name("web"), Pin { image: "web:2".to_owned(), content }, 7, world.now)
             .unwrap();
     world.must(jobs[0].create.clone());
-    world.run_until("a clone", |state| !ids(state, "db-rehearsal").is_empty());
+    world.run_until("a clone", |state| !ids(state, "pg-main-rehearsal").is_empty());
     let mut stored = world.state.clone();
     stored.members.retain(|_, _| false);
     let stored =

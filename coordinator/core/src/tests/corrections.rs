@@ -22,7 +22,7 @@ fn yaml(settings: &str) -> String {
 fn apply(world: &mut World, settings: &str, upgrade_members: bool) -> PlanView {
     let (yaml, supplied) = (yaml(settings), Supplied { upgrade_members, ..Supplied::default() });
     let present = world.state.spec().map(Arc::as_ref);
-    let options = Options { present, supplied: Some(&supplied), ..Options::default() };
+    let options = Options { present, supplied: Some(&supplied), before_format_5: true, ..Options::default() };
     let Parsed { spec, places } = spec_file::parse_with(&yaml, &options).unwrap();
     let spec = Arc::new(spec);
     let plan = dry_run::plan(&world.state, &spec, &places, world.now, &[]);

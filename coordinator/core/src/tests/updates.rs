@@ -67,8 +67,10 @@ fn a_vulnerable_image_is_a_problem_and_is_replaced_within_its_registry() {
 
 /// A database with a build of Muster 0.3, and a host with a security update.
 fn unpatched() -> World {
-    let mut world =
-        running(FORMAT_5, json!({ "db": { "kind": "postgres", "version": "17", "defaults": 2 } }));
+    let mut world = running(
+        FORMAT_5,
+        json!({ "db": { "kind": "postgres", "version": "17", "defaults": 2, "query_statistics": true } }),
+    );
     let content = Content::Local { fingerprint: "sha256:a".to_owned(), architecture: "amd64".to_owned() };
     let pin = Pin { image: "muster/postgres:17".to_owned(), content };
     world.must(CommandKind::PinImage {

@@ -27,7 +27,7 @@ use muster_model::plan::{PortSpec, Rendered, Watchdog};
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
-pub use self::jobs::{one_off_job, schedule_problem, timezone_problem};
+pub use self::jobs::one_off_job;
 pub use self::mounts::{mounted_paths, volumes};
 pub use self::settings::AppVolume;
 use self::settings::{AppProbe, Settings};

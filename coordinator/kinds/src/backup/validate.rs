@@ -10,10 +10,10 @@ use muster_state::model::backup::{BACKUP_ROLE, Method, RESTORE_ROLE, VERIFY_ROLE
 
 use super::wiring::NEVER;
 use super::{NETWORK, SECRETS, method};
-use crate::app::{schedule_problem, timezone_problem};
 use crate::kind;
 use crate::kind::Problem;
 use crate::kind::parts::{image_is_good, known_name};
+use crate::kind::prerequisites::{schedule_problem, timezone_problem};
 
 /// Validates a spec to which `muster-backup` has not been added yet.
 pub fn all(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {

@@ -6,8 +6,8 @@ use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 
 use super::Problem;
+use super::prerequisites::schedule_problem;
 use super::settings::Fields;
-use crate::app::schedule_problem;
 
 /// The setting that names the original.
 pub const KEY: &str = "copy_of";

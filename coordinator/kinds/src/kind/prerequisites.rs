@@ -4,6 +4,12 @@ use cronexpr::{FallbackTimezoneOption, MakeTimestamp, ParseOptions};
 use muster_model::ids::Name;
 use muster_model::time::{Millis, Timestamp};
 
+use super::Problem;
+
+const SCHEDULE_LEN_MAX: usize = 256;
+/// Schedules are tried from here, 2024-01-01, so that validation needs no clock.
+const TRIAL_TIME: Timestamp = Timestamp(1_704_067_200_000);
+
 /// What must hold before any member of a new revision starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Prerequisites {
@@ -80,6 +86,30 @@ impl Schedule {
         let next = crontab.find_next(after).map_err(|_| "it never matches".to_owned())?;
         u64::try_from(next.timestamp().as_millisecond()).map(Timestamp).map_err(|error| error.to_string())
     }
+}
+
+/// Validates the cron expression of a field `schedule`.
+pub fn schedule_problem(expression: &str) -> Option<Problem> {
+    let schedule = Schedule::new(expression, None);
+    let plain = |c: char| c.is_ascii_alphanumeric() || " *,-/#".contains(c);
+    let wrong = match schedule.as_str() {
+        text if text.len() > SCHEDULE_LEN_MAX => format!("longer than {SCHEDULE_LEN_MAX} bytes"),
+        text if text.split(' ').count() != 5 || !text.chars().all(plain) => "expected five fields".to_owned(),
+        // The parser's message repeats the expression, and names the cause on its last line.
+        _ => schedule.next(TRIAL_TIME).err()?.lines().last()?.trim_start_matches([' ', '^']).to_owned(),
+    };
+    let help = "write minute, hour, day, month and weekday, for example \"0 3 * * *\", or @hourly, @daily, @weekly, \
+                @monthly or @yearly";
+    Some(Problem::new("schedule", format!("invalid schedule: {wrong}"), help))
+}
+
+/// Validates a field `timezone`.
+pub fn timezone_problem(zone: &str) -> Option<Problem> {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "/_+-".contains(c);
+    let is_name = (1..=64).contains(&zone.len()) && zone.chars().all(plain);
+    let known = is_name && Schedule::new("@daily", Some(zone)).next(TRIAL_TIME).is_ok();
+    let help = "write a name such as Europe/Berlin; the coordinators' hosts need the `tzdata` package";
+    (!known).then(|| Problem::new("timezone", "unknown time zone", help))
 }
 
 #[cfg(test)]

@@ -40,6 +40,9 @@ fn add_pins(document: &mut Value) {
         };
         service["defaults"] = json!(2);
         service[key] = json!(value);
+        if service["kind"] == "postgres" || service["kind"] == "mariadb" {
+            service["query_statistics"] = json!(true);
+        }
     }
 }
 

@@ -47,6 +47,12 @@ INSERT INTO pg_shdepend SELECT database, 'pg_extension'::regclass, oid, 0, 'pg_a
 def create(db: Connection, name: str) -> None:
     """Creates an extension in the connection's database, and gives it to that database's owner."""
     with db.transaction():
+        if name == "pg_cron":
+            # It writes all users' jobs as the extension's owner, who must remain a superuser.
+            db.execute("CREATE EXTENSION IF NOT EXISTS pg_cron; GRANT USAGE ON SCHEMA cron TO pg_database_owner")
+            return
+        if name == "pg_partman" and not value(db, "SELECT true FROM pg_extension WHERE extname = %s", name):
+            db.execute("CREATE SCHEMA IF NOT EXISTS partman AUTHORIZATION pg_database_owner; CREATE EXTENSION pg_partman SCHEMA partman")
         db.execute("SET LOCAL search_path = public")
         run(db, "CREATE EXTENSION IF NOT EXISTS {} CASCADE", name)
         db.execute("SET LOCAL search_path = pg_catalog")

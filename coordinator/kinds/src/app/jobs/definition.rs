@@ -2,22 +2,19 @@
 
 use muster_model::ids::{Name, Revision};
 use muster_model::spec::{PlatformSpec, ResourceSpec, ServiceSpec, Span};
-use muster_model::time::{Millis, Timestamp};
+use muster_model::time::Millis;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::app::settings::{Settings, env};
 use crate::job::{self, Timing};
-use crate::kind::prerequisites::Schedule;
+use crate::kind::prerequisites::{schedule_problem, timezone_problem};
 use crate::kind::{Kind, Problem, parts};
 
 const TIMEOUT_DEFAULT: Millis = Millis::seconds(3_600);
 const TIMEOUT_MAX: Millis = Millis::seconds(7 * 86_400);
 const TIMEOUT_ONE_OFF: Millis = Millis::seconds(12 * 3_600);
-const SCHEDULE_LEN_MAX: usize = 256;
-/// Schedules are tried from here, 2024-01-01, so that validation needs no clock.
-const TRIAL_TIME: Timestamp = Timestamp(1_704_067_200_000);
 /// The settings of an app that concern only its replicas.
 const NOT_INHERITED: [&str; 10] = [
     "build",
@@ -189,30 +186,6 @@ impl Definition {
             }
         }
     }
-}
-
-/// Validates the cron expression of a field `schedule`.
-pub fn schedule_problem(expression: &str) -> Option<Problem> {
-    let schedule = Schedule::new(expression, None);
-    let plain = |c: char| c.is_ascii_alphanumeric() || " *,-/#".contains(c);
-    let wrong = match schedule.as_str() {
-        text if text.len() > SCHEDULE_LEN_MAX => format!("longer than {SCHEDULE_LEN_MAX} bytes"),
-        text if text.split(' ').count() != 5 || !text.chars().all(plain) => "expected five fields".to_owned(),
-        // The parser's message repeats the expression, and names the cause on its last line.
-        _ => schedule.next(TRIAL_TIME).err()?.lines().last()?.trim_start_matches([' ', '^']).to_owned(),
-    };
-    let help = "write minute, hour, day, month and weekday, for example \"0 3 * * *\", or @hourly, @daily, @weekly, \
-                @monthly or @yearly";
-    Some(Problem::new("schedule", format!("invalid schedule: {wrong}"), help))
-}
-
-/// Validates a field `timezone`.
-pub fn timezone_problem(zone: &str) -> Option<Problem> {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/_+-".contains(c);
-    let is_name = (1..=64).contains(&zone.len()) && zone.chars().all(plain);
-    let known = is_name && Schedule::new("@daily", Some(zone)).next(TRIAL_TIME).is_ok();
-    let help = "write a name such as Europe/Berlin; the coordinators' hosts need the `tzdata` package";
-    (!known).then(|| Problem::new("timezone", "unknown time zone", help))
 }
 
 /// The app's variables with the job's on top. What is not a mapping is left for the app's reader to refuse.

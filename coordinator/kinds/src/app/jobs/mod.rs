@@ -12,7 +12,7 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::time::Millis;
 
 use self::definition::Definition;
-pub use self::definition::{one_off_job, schedule_problem, timezone_problem};
+pub use self::definition::one_off_job;
 use muster_state::state::ChildOrder;
 
 use crate::kind::prerequisites::Prerequisites;
