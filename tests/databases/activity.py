@@ -17,7 +17,7 @@ def postgres():
                 SELECT partman.create_parent('public.ticks', 'at', '1 day'); CALL partman.run_maintenance_proc();
                 SELECT cron.schedule('tick', '2 seconds', 'INSERT INTO ticks VALUES (now())')""")
     muster("operator add reader --role viewer --out reader.json")
-    muster("--context reader.json top db --queries", code=3)
+    muster("--context reader.json top db --queries", code=1, says="may not call")
     for round_ in ("before", "after"):
         try:
             with background(client("pgbench", "-n", "-c2", "-R30", "-T600", url)):

@@ -33,7 +33,7 @@ def refresh_twice(original, specs, write, read):
     before = [member["member"] for member in lab.members("staging")]
     specs["staging"]["mask"] = {"app": "SELECT 1;\nUPDATE people SET id = CAST(email AS integer);"}
     lab.apply(specs)
-    muster(f"restore {original} --into staging", code=1, says="failed at line 2")
+    muster(f"restore {original} --into staging", code=4, says="failed at line 2")
     assert before == [member["member"] for member in lab.members("staging")] and read(READ).startswith("2001")
     lab.assert_unrecorded(MARKER)
 

@@ -113,7 +113,7 @@ def stop_clients():
 
 
 def assert_unrecorded(text):
-    """In the coordinators' files, the hosts' logs and the metrics."""
+    """In the Raft log and its snapshots, from which events, metrics and notifications are derived."""
     for host in view("status")["hosts"]:
-        run([f"{BIN}/testbed", "exec", host["name"], "--", "grep", "-rlF", text, "/var/lib/muster/coordinator"], code=1)
-    assert all(text not in muster(line) for line in ("events --tail 1000", "audit --tail 1000", "metrics"))
+        for needle, code in (("pg_partman", 0), (text, 1)):
+            run([f"{BIN}/testbed", "exec", host["name"], "--", "grep", "-rlF", needle, "/var/lib/muster/coordinator"], code=code)

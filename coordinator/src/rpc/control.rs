@@ -744,6 +744,9 @@ fn lost_coordinator(state: &State, wanted: &str, all: &[CoordinatorView]) -> Res
 
 #[cfg(test)]
 mod tests {
+    use muster_core::apply::CLIENT_LEN_MAX;
+    use muster_model::ids::Name;
+
     use super::*;
 
     #[test]

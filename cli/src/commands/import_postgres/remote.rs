@@ -9,6 +9,7 @@ use muster_model::time::Timestamp;
 use muster_proto::control::{ExecBegin, ExecInput};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tonic::{Code, Status};
 
 use super::report::Report;
 use crate::client::{Client, WATCHING};
@@ -69,7 +70,9 @@ impl Remote<'_> {
             match outcome {
                 Err(error)
                     if !error.is::<Failure>()
-                        && exit::of(&error) != Exit::Refused
+                        && error
+                            .downcast_ref::<Status>()
+                            .is_none_or(|it| it.code() != Code::PermissionDenied)
                         && heard.elapsed() < FAILOVER =>
                 {
                     show(&format!("retrying: {}", exit::describe(&error)));

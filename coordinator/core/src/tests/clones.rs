@@ -21,15 +21,19 @@ use crate::state::format::{decode_state, encode_state};
 
 fn services(more: &Value) -> Value {
     let backups = json!({ "kind": "backup", "image": "muster/backup:3" });
-    with(
-        json!({ "pg-main": { "kind": "postgres", "mode": "single", "backup": true }, "muster-backup": backups }),
-        more,
-    )
+    with(json!({ "pg-main": { "kind": "postgres", "backup": true }, "muster-backup": backups }), more)
 }
 
 /// The fake engines know only these two names.
 fn with_clone(settings: &Value) -> Value {
-    services(&json!({ "auth-db": with(json!({ "kind": "postgres", "mode": "single" }), settings) }))
+    services(&json!({ "auth-db": with(json!({ "kind": "postgres" }), settings) }))
+}
+
+fn running(services: &Value) -> World {
+    let mut world = backed_up("pg-main", &json!({ "pg-main": services["pg-main"] }));
+    world.apply_with_backups(services, &json!({ "verify": "never" }));
+    world.run_for(Millis::seconds(60));
+    world
 }
 
 fn refreshes(world: &World) -> usize {
@@ -38,7 +42,7 @@ fn refreshes(world: &World) -> usize {
 
 #[test]
 fn a_service_that_stops_being_a_clone_keeps_its_data() {
-    let mut world = backed_up("pg-main", &with_clone(&json!({ "copy_of": "pg-main" })));
+    let mut world = running(&with_clone(&json!({ "copy_of": "pg-main" })));
     let before = ids(&world.state, "auth-db");
     world.programs.backups.hang_at = Some(OrderState::Running);
     let id = world.start_restore("pg-main", Some("auth-db"));
@@ -56,7 +60,7 @@ fn a_service_that_stops_being_a_clone_keeps_its_data() {
 
 #[test]
 fn a_failed_refresh_is_a_problem_until_the_next_one() {
-    let mut world = backed_up("pg-main", &with_clone(&json!({ "copy_of": "pg-main", "refresh": "hourly" })));
+    let mut world = running(&with_clone(&json!({ "copy_of": "pg-main", "refresh": "hourly" })));
     let next = |world: &mut World| {
         world.now = world.now.after(Millis::seconds(3_600));
         world.run_until("a refresh", |state| {
@@ -83,7 +87,7 @@ fn a_rehearsal_has_nothing_of_production_and_ends_without_its_leader() {
         "kind": "app", "image": "web:1", "networks": ["dbnet"], "uses": ["pg-main"], "egress": true, "volumes": ["data:/data"],
         "jobs": { "migrate": { "command": ["migrate"], "run": "before-rollout" } },
     });
-    let mut world = backed_up("pg-main", &services(&json!({})));
+    let mut world = running(&services(&json!({})));
     world.apply_with_backups(&services(&json!({ "web": web })), &json!({ "verify": "never" }));
     let content = Content::Local { fingerprint: "sha256:a".to_owned(), architecture: "amd64".to_owned() };
     let (_, jobs) =

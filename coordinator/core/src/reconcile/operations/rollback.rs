@@ -128,6 +128,10 @@ fn unreadable(service: &Name, row: &Service, to: &ServiceSpec) -> Option<Problem
 /// Refuses to revert a one-way change if a member serves at the newest revision, or if a member with data would be
 /// removed, whether or not it is serving.
 fn irrevocable(state: &State, service: &Name, row: &Service, to: &ServiceSpec) -> Option<Problem> {
+    // Even if no member serves: the next refresh would delete their data.
+    if let Err(refused) = crate::kind::clone::may_become(service, &row.spec, to) {
+        return Some(refused);
+    }
     let children_stay = state.children(service).any(|(_, part)| part.records.contains_key(SERVED_IMAGE));
     let to = if children_stay { with_present_child_image(to, &row.spec) } else { to.clone() };
     let kind = kind_of(row)?;

@@ -25,7 +25,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
 }];
 
 const CASES: &str = "activity.postgres activity.mariadb clones.postgres clones.mariadb rehearsal.migration \
-                     imports.refusals imports.under_writes imports.between_services";
+                     imports.refusals imports.between_services imports.under_writes";
 
 /// A platform with the services of tests/databases/services.yaml.
 pub struct Lab<'a> {
