@@ -16,13 +16,15 @@ use crate::state::{Member, OperationKind, Rendering};
 const RELEASED: &str = include_str!("../../fixtures/rendered-3-mariadb.json");
 
 fn yaml(settings: &str) -> String {
-    format!("muster: 1\nplatform: demo\nservices:\n  shop: {{ kind: mariadb, metrics: true, {settings} }}\n")
+    format!(
+        "muster: 1\nplatform: demo\nservices:\n  shop: {{ kind: mariadb, metrics: true, query_statistics: false, {settings} }}\n"
+    )
 }
 
 fn apply(world: &mut World, settings: &str, upgrade_members: bool) -> PlanView {
     let (yaml, supplied) = (yaml(settings), Supplied { upgrade_members, ..Supplied::default() });
     let present = world.state.spec().map(Arc::as_ref);
-    let options = Options { present, supplied: Some(&supplied), before_format_5: true, ..Options::default() };
+    let options = Options { present, supplied: Some(&supplied), ..Options::default() };
     let Parsed { spec, places } = spec_file::parse_with(&yaml, &options).unwrap();
     let spec = Arc::new(spec);
     let plan = dry_run::plan(&world.state, &spec, &places, world.now, &[]);
