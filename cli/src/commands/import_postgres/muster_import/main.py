@@ -8,7 +8,17 @@ import time
 from . import catalog, cutover, record, teardown, transfer
 from .check import check, owner_of
 from .record import ABORTING, COPYING, DONE, FOLLOWING, Import
-from .session import Connection, Json, Refused, connect, emit, local, psycopg, run, value
+from .session import (
+    Connection,
+    Json,
+    Refused,
+    connect,
+    emit,
+    local,
+    psycopg,
+    run,
+    value,
+)
 
 CONNECTION_DEFAULTS = {"connect_timeout": "10", "keepalives_idle": "10", "keepalives_interval": "5", "keepalives_count": "3"}
 # What a failover of the target raises.
