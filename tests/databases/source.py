@@ -35,7 +35,7 @@ class Source:
 def running(database):
     with socket.create_server((ADDRESS, 0)) as probe:
         port = probe.getsockname()[1]
-    container = run(["docker", "run", "-d", "--network=host", os.environ["SOURCE_IMAGE"], "sh", "-ec", START, ADDRESS, str(port)])
+    container = run(["docker", "run", "-d", "--network=host", "--shm-size=256m", os.environ["SOURCE_IMAGE"], "sh", "-ec", START, ADDRESS, str(port)])
     try:
         source = Source(container, port, database)
         wait("the source", lambda: run(source.psql, "SELECT 1", code=None))
