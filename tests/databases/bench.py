@@ -31,7 +31,7 @@ def copy(rounds=2):
     return pairs
 
 
-def statistics(rounds=12):
+def statistics(rounds=40):
     """pgbench from an app, against two single members on its host, in alternating order."""
     single = {"kind": "postgres", "mode": "single", "backup": False, "place": {"hosts": ["h1"]}}
     with lab.services(counted=single, plain={**single, "query_statistics": False}) as specs:
@@ -39,6 +39,6 @@ def statistics(rounds=12):
         for url in urls:
             run(lab.client("pgbench", "-iq", "-s5", url))
         for number in range(rounds):
-            outputs = {url: run(lab.client("pgbench", "-nS", "-c4", "-j2", "-T5", url)) for url in urls[::(-1) ** number]}
+            outputs = {url: run(lab.client("pgbench", "-nS", "-c4", "-j2", "-T2", url)) for url in urls[::(-1) ** number]}
             pairs.append([float(re.findall(r"tps = ([\d.]+)", outputs[url])[0]) for url in urls])
     return pairs

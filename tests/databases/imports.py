@@ -27,6 +27,10 @@ def result(process):
     return writes
 
 
+def is_reported_as_stopped():
+    return "has stopped, and its source is retaining WAL" in muster("status")
+
+
 def refusals():
     """Each leaves the source writable."""
     with sources.running("small") as source:
@@ -53,11 +57,16 @@ def refusals():
         with background([*source.psql, "small", "owner"], "BEGIN; INSERT INTO keyless VALUES (2) RETURNING id;") as open_transaction:
             open_transaction.stdout.readline()
             refused("long transaction")
+        source.sql("SELECT lo_put(object, 0, 'L') FROM cache")
+        refused("large objects have changed")
+        assert not is_reported_as_stopped()
         source.sql("ALTER TABLE writes ADD note text")
         refused("public.writes")
+        wait("a warning", is_reported_as_stopped, 60, 1)
         for _ in range(2):
             step("abort db")
         assert not source.slots() and not staging_size() and not source.sql(f"SELECT to_regnamespace('{name}')")
+        wait("the end of the warning", lambda: not is_reported_as_stopped(), 60, 1)
 
 
 def under_writes():
@@ -67,6 +76,7 @@ def under_writes():
         muster(f"service switchover db --to {slots['h2']}")
     with sources.running("shop") as source:
         source.sql(sources.GIGABYTE)
+        sql(lab.url("db"), "CREATE TABLE beats AS SELECT now(); SELECT cron.schedule('beat', '2 seconds', 'INSERT INTO beats VALUES (now())')")
         lab.settle()
         start, host = ["env", f"PGPASSWORD={PASSWORD}", *lab.MUSTER, "import", "postgres", "start", "db", "--from", source.url], lab.primary("db")["host"]
         with writer(source.url, PASSWORD, "shop") as app:
@@ -82,21 +92,24 @@ def under_writes():
                 finally:
                     run([f"{lab.BIN}/testbed", "start", host])
                 assert command.returncode == 0
+            assert sql(lab.url("db"), "SELECT max(now) > now() - '10s'::interval FROM beats") == "t", "pg_cron has not survived the failover"
             lab.settle()
+            pauses = sql(lab.url("db"), "SELECT extract(epoch FROM now - lag(now) OVER (ORDER BY now)) FROM beats ORDER BY 1 DESC NULLS LAST LIMIT 1")
+            assert float(pauses) < 45, f"the target's own writes paused for {pauses} s"
             muster("service switchover db")
             lab.settle()
             with background([*lab.MUSTER, "import", "postgres", "finish", "db"]) as command:
                 assert "comparing" in command.stdout.readline()
             lab.note(step("finish db", says="matched"))
             writes = result(app)
-        step("finish db", says="has moved")
+        step("finish db", says="copied only once, at `start`: public.cache")
         step("abort db", code=1, says="has taken over")
         assert not source.slots() and "planted" not in muster("logs db --tail 5000").replace("planted_query_text", "")
         source.sql("DELETE FROM part", code=3, says="has moved")
     kept = sql(lab.url("db", "shop"), "SELECT count(*) FROM bulk; TABLE names; SELECT encode(lo_get(object), 'escape') FROM cache; ALTER TABLE part OWNER TO app")
     assert kept == "1900000\nZoë\nlarge", kept
     lab.assert_unrecorded("pass:word")
-    return writes
+    return {**writes, "target_gap_ms": int(float(pauses) * 1000)}
 
 
 def between_services():

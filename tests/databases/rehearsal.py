@@ -1,12 +1,21 @@
 """A migration runs against a clone, from which it cannot reach production."""
 
 import os
+import select
 import socket
 from pathlib import Path
 
 import lab
 from browser import wait
 from lab import muster, sql, view
+
+
+def connections(server):
+    count = 0
+    while select.select([server], [], [], 0)[0]:
+        server.accept()[0].close()
+        count += 1
+    return count
 
 
 def migration():
@@ -18,11 +27,15 @@ def migration():
         targets = [f"{lab.primary('db')['addresses']['dbnet']}/5432", "{}/{}".format(*outside.getsockname())]
         probes = [f"timeout 1 bash -c ': </dev/tcp/{target}'" for target in targets]
         lab.run(lab.client("sh", "-e"), "\n".join(probes))
-        Path("migrate.sh").write_text(f"""if {' || '.join(probes)}; then exit 9; fi
+        dblink = "SET statement_timeout = '2s'; SELECT dblink_connect('host={} port={} password=x')".format(*outside.getsockname())
+        sql(production, dblink, code=3)
+        assert connections(outside) == 2
+        Path("migrate.sh").write_text(f"""if {' || '.join(probes)} || psql "$DATABASE_URL" -c "{dblink}"; then exit 9; fi
             psql "$DATABASE_URL" -c 'ALTER TABLE orders ADD total int; SELECT pg_sleep(3)'
             psql "$(cat /muster/db/write)" -c 'CREATE INDEX ON notes (id); SELECT pg_sleep(1)'""")
         muster("operator add ci --role deployer --services web --out ci.json")
         (job,) = view("--context ci.json deploy --rehearse")["apps"]["web"]
+        assert not connections(outside)
     orders, notes = job["locks"]
     assert orders["table"] == "public.orders" and 2_900 <= orders["reads_blocked_ms"] <= 3_500 < job["duration_ms"], job
     assert notes["reads_blocked_ms"] == 0 and notes["writes_blocked_ms"] >= 900, job

@@ -2,7 +2,7 @@ db:
   kind: postgres
   egress: true
   databases: [{ name: app }, { name: shop }, { name: small }, { name: upgraded }]
-  extensions: [{ name: pg_cron }, { name: pg_partman }]
+  extensions: [{ name: dblink }, { name: pg_cron }, { name: pg_partman }]
 # The client of all cases. Its image is PostgreSQL's.
 web:
   kind: app

@@ -14,7 +14,10 @@ SCHEMA = """CREATE EXTENSION citext; CREATE TYPE mood AS ENUM ('good'); CREATE S
 CREATE TABLE writes (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, at timestamptz DEFAULT now(), x float8 DEFAULT random());
 CREATE TABLE "Odd %s"."a{b}'" (id serial PRIMARY KEY, name citext, how mood, twice int GENERATED ALWAYS AS (2 * id) STORED) PARTITION BY RANGE (id);
 CREATE TABLE part PARTITION OF "Odd %s"."a{b}'" DEFAULT; INSERT INTO "Odd %s"."a{b}'" (name, how) VALUES ('Zoë', 'good');
-CREATE MATERIALIZED VIEW names AS SELECT name FROM part; CREATE UNLOGGED TABLE cache AS SELECT lo_from_bytea(0, 'large') AS object;"""
+CREATE MATERIALIZED VIEW names AS SELECT name FROM part; CREATE UNLOGGED TABLE cache AS SELECT lo_from_bytea(0, 'large') AS object;
+CREATE TABLE "Odd %s"."wi'de" (id serial PRIMARY KEY, gone int, at date, body text, size int GENERATED ALWAYS AS (length(body)) STORED);
+ALTER TABLE "Odd %s"."wi'de" DROP gone; INSERT INTO "Odd %s"."wi'de" (at, body) SELECT '2020-01-02', repeat(E'ë\\\\.\\n', 200) FROM generate_series(1, 17000);
+SELECT lo_from_bytea(0, ''), lo_from_bytea(0, repeat('x', 1 << 24)::bytea);"""
 GIGABYTE = """CREATE TABLE bulk AS SELECT i AS id, md5(i::text) AS name, repeat(md5(i::text), 14) AS body FROM generate_series(1, 1900000) i;
 ALTER TABLE bulk ADD PRIMARY KEY (id); CREATE INDEX ON bulk (name); VACUUM (FREEZE, ANALYZE) bulk;"""
 

@@ -1,7 +1,7 @@
 # image: muster/backup:3
-# variant: backup-postgres-15 muster/backup:3-postgres-15 PARENT=muster/postgres:15 PACKAGES=pgbackrest,zstd
-# variant: backup-postgres-17 muster/backup:3-postgres-17 PARENT=muster/postgres:17 PACKAGES=pgbackrest,zstd
-# variant: backup-postgres-18 muster/backup:3-postgres-18 PARENT=muster/postgres:18 PACKAGES=pgbackrest,zstd
+# variant: backup-postgres-15 muster/backup:3-postgres-15 PARENT=muster/postgres:15 PACKAGES=pgbackrest,python3-seccomp,zstd
+# variant: backup-postgres-17 muster/backup:3-postgres-17 PARENT=muster/postgres:17 PACKAGES=pgbackrest,python3-seccomp,zstd
+# variant: backup-postgres-18 muster/backup:3-postgres-18 PARENT=muster/postgres:18 PACKAGES=pgbackrest,python3-seccomp,zstd
 # variant: backup-mariadb-10 muster/backup:3-mariadb-10.11 PARENT=muster/mariadb:10.11 PACKAGES=rclone RESTIC=yes
 # variant: backup-mariadb-11 muster/backup:3-mariadb-11.8 PARENT=muster/mariadb:11.8 OLD_PARENT=muster/mariadb:10.11 PACKAGES=rclone RESTIC=yes
 # variant: backup-redis-7 muster/backup:3-redis-7.0 PARENT=muster/redis:7.0 PACKAGES= RESTIC=yes

@@ -53,6 +53,9 @@ struct Arguments {
     /// Runs the seeds with faults that all hosts share, and with takeovers that must lose nothing.
     #[arg(long, conflicts_with_all = ["apps", "growth", "settings", "restores", "fencing", "volumes", "plants", "plant", "each_entry"])]
     shared: bool,
+    /// Runs the seeds in which a clone is refreshed, and then stops being one.
+    #[arg(long, conflicts_with_all = ["apps", "growth", "settings", "restores", "fencing", "volumes", "shared", "plants", "plant", "each_entry"])]
+    clones: bool,
     /// Lets operators go back to `mode: single` at any time, or turns the settings check or the leases off, to see that this is caught.
     #[arg(long, hide = true)]
     unguarded: bool,
@@ -102,13 +105,25 @@ fn main() -> ExitCode {
         return plants(&seeds, arguments.fencing);
     }
     let begun = std::time::Instant::now();
-    let Arguments { apps, growth, settings, restores, fencing, volumes, shared, unguarded, plant, .. } =
-        arguments;
+    let Arguments {
+        apps,
+        growth,
+        settings,
+        restores,
+        fencing,
+        volumes,
+        shared,
+        clones,
+        unguarded,
+        plant,
+        ..
+    } = arguments;
     let run = |seed| match (apps, growth) {
         (true, _) => muster_sim::apps::run(seed),
         (_, true) => muster_sim::growth::run(seed, !unguarded),
         _ if settings => muster_sim::settings::run(seed, !unguarded),
         _ if restores => muster_sim::restores::run(seed),
+        _ if clones => muster_sim::restores::clones::run(seed),
         _ if volumes => muster_sim::volumes::run(seed, !unguarded),
         _ if shared => muster_sim::volumes::shared::run(seed),
         _ if fencing => muster_sim::fencing::run(seed, plant),
@@ -122,6 +137,7 @@ fn main() -> ExitCode {
         (" --fencing", fencing),
         (" --volumes", volumes),
         (" --shared", shared),
+        (" --clones", clones),
         (" --unguarded", unguarded),
     ];
     let flags: String = flags.into_iter().filter_map(|(flag, given)| given.then_some(flag)).collect();

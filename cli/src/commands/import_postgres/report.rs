@@ -61,12 +61,13 @@ impl Report {
             Phase::Switching => format!("{database} is being opened."),
             Phase::Done => format!(
                 "{database} has moved to {service}: {} rows in {} tables matched{}.\n\
-                 Point its clients at {service}. The source rejects writes until you run `DROP SCHEMA {name} CASCADE` there.",
+                 Point its clients at {service}. The source rejects writes until you run `DROP SCHEMA {name} CASCADE` there.{}",
                 self.rows,
                 self.tables,
                 self.pause_ms
                     .map(|pause| format!(", and the switch took {}", seconds(pause)))
-                    .unwrap_or_default()
+                    .unwrap_or_default(),
+                section("The import did not carry everything:", &self.omissions),
             ),
             Phase::Aborting => format!("The import into {database} is being removed."),
             Phase::Aborted if self.name.is_none() => format!("{service} has no such import."),

@@ -16,7 +16,8 @@ use super::{World, name};
 use crate::facts::clones::last_refresh;
 use crate::kinds::Rehearsal;
 use crate::query::restore::{Request, restore};
-use crate::reconcile::rehearsal;
+use crate::reconcile::{rehearsal, rollback_refusal};
+use crate::state::OperationKind;
 use crate::state::format::{decode_state, encode_state};
 
 fn services(more: &Value) -> Value {
@@ -56,6 +57,18 @@ fn a_service_that_stops_being_a_clone_keeps_its_data() {
         [in_place, world.restore_request("pg-main", Some("auth-db"))].map(code),
         ["not-a-clone", "restore-name-taken"]
     );
+}
+
+#[test]
+fn a_rollback_does_not_make_a_service_a_clone_again() {
+    let mut world = running(&with_clone(&json!({ "copy_of": "pg-main" })));
+    world.apply_with_backups(&with_clone(&json!({})), &json!({ "verify": "never" }));
+    // At once, while no member serves at the new revision, and after the update.
+    for _ in 0..2 {
+        let refusal = rollback_refusal(&world.state, &name("auth-db"), &OperationKind::Rollback);
+        assert!(refusal.as_ref().is_some_and(|it| it.contains("cannot become a clone")), "{refusal:?}");
+        world.run_for(Millis::seconds(60));
+    }
 }
 
 #[test]

@@ -50,6 +50,13 @@ impl CloneSettings {
         }
         if serde_json::json!(mask).to_string().len() > MASK_BYTES_MAX {
             fields.problem("mask", "the scripts exceed 32 KiB", "call a procedure of the database instead");
+        } else if mask.keys().any(|database| database.contains(char::is_whitespace)) {
+            // A bare statement with `=` is read as NAME=value.
+            fields.problem(
+                "mask",
+                "a script needs the name of its database",
+                "write `mask: { DATABASE: \"UPDATE ...\" }`",
+            );
         } else if fields.has("mask")
             && (mask.is_empty() || mask.values().any(|script| script.trim().is_empty()))
         {

@@ -1,4 +1,4 @@
-//! Warns of what keeps a primary from vacuuming or from removing WAL: old transactions, and replication slots.
+//! Warns of what keeps a primary from vacuuming or from removing WAL: old transactions, replication slots, and stopped imports.
 
 use muster_model::ids::Name;
 use muster_model::observed::MemberStatus;
@@ -44,6 +44,8 @@ muster_model::reasons! {
     "postgres-slot-blocks-vacuum" fn slot_blocks_vacuum(replication_slot: &str, ids: u64) =>
         "replication slot {replication_slot} has blocked vacuum for over {ids} transactions; let its consumer advance, end \
          long queries on its replica, or drop the slot";
+    "postgres-import-stopped" fn import_stopped(import: &str) =>
+        "the import {import} has stopped, and its source is retaining WAL; run `muster import postgres status` on this service";
 }
 
 /// Each `xids` is an age in transaction IDs.
@@ -53,6 +55,8 @@ struct Report {
     database: Database,
     session: Option<Transaction>,
     prepared: Option<Transaction>,
+    /// An import that has neither a running step, which holds an advisory lock, nor a connected subscription.
+    stopped_import: Option<String>,
     slots: Vec<Slot>,
 }
 
@@ -132,6 +136,7 @@ impl Report {
             prepared.map(|it| it.describe(old_prepared)),
             doubling(self.database.xids, age_max)
                 .map(|ids| transaction_id_age(&name(&self.database.name), ids)),
+            self.stopped_import.as_deref().map(|import| import_stopped(&name(import))),
         ];
         let of_slots = self.slots.iter().filter_map(|slot| slot.warning(xids_max)).take(SLOTS_SHOWN);
         of_server.into_iter().flatten().chain(of_slots).collect()

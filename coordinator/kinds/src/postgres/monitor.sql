@@ -11,6 +11,10 @@ SELECT json_build_object(
   'prepared', (SELECT json_build_object('name', gid, 'user', owner, 'database', database,
       'seconds', greatest(extract(epoch FROM now() - prepared)::bigint, 0), 'xids', age(transaction))
     FROM pg_prepared_xacts ORDER BY prepared, gid LIMIT 1),
+  'stopped_import', (SELECT min(datname) FROM pg_database
+    WHERE datname ~ '^muster_import_[0-9a-f]+$' AND to_regclass('muster.imports') IS NOT NULL
+      AND NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND classid = 7237129)
+      AND NOT EXISTS (SELECT FROM pg_stat_subscription WHERE subname = datname AND last_msg_receipt_time > now() - interval '2 minutes')),
   'slots', (SELECT coalesce(json_agg(slot), '[]') FROM (
     SELECT slot_name AS name, active, greatest(pg_current_wal_lsn() - restart_lsn, 0)::bigint AS bytes,
       safe_wal_size AS bytes_left, greatest(age(xmin), age(catalog_xmin), 0) AS xids

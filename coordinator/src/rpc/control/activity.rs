@@ -8,7 +8,7 @@ use muster_core::state::command::CommandKind;
 use muster_model::ids::{HostId, MemberId, Slot};
 use muster_model::view::ActivityView;
 use muster_proto::control as pb;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::Controls;
 use super::script::Script;
@@ -32,7 +32,13 @@ impl Controls {
             return Err(Status::invalid_argument("interval: at most 5s"));
         }
         let server = self.sql_server(&request.target)?;
-        let output = self.run_sql(&server, server.scripts.report_script(request.interval_ms)).await?;
+        // An overloaded host can lose its session, and the request with it. The client may repeat a read.
+        let repeatable = |status: Status| match status.code() {
+            Code::Unknown => Status::unavailable(status.message()),
+            _ => status,
+        };
+        let script = server.scripts.report_script(request.interval_ms);
+        let output = self.run_sql(&server, script).await.map_err(repeatable)?;
         activity::parse(server.slot, request.interval_ms, &output)
             .ok_or_else(|| Status::unknown("the server's response is malformed"))
     }

@@ -139,3 +139,15 @@ fn the_names_of_backup_containers_must_be_free() {
     }
     stored(&format!("{DB}  db-backup: {{kind: app, image: a}}\n  muster-backup: {{kind: app, image: a}}\n"));
 }
+
+#[test]
+fn a_mask_without_its_database_is_refused() {
+    let with =
+        |mask: &str| format!("{REPOSITORY}{DB}  staging: {{kind: postgres, copy_of: db, mask: {mask}}}\n");
+    for mask in
+        ["\"UPDATE people SET email=NULL\"", "[\"UPDATE people SET email = NULL\"]", "TRUNCATE people"]
+    {
+        assert_refused(&with(mask), "services.staging.mask", 6, "database");
+    }
+    stored(&with("{app: \"UPDATE people SET email=NULL\"}"));
+}

@@ -12,8 +12,10 @@ use crate::engines::{file, serves};
 use crate::host::Volume;
 use crate::world::{World, stamp};
 
-/// The backup that cannot be restored.
+/// The backup that cannot be restored, and the database whose masking script fails.
 pub const DAMAGED: &str = "damaged";
+/// Set in the content of a volume that was masked.
+pub const MASKED: u64 = 1 << 32;
 /// How long a phase of an order takes, in milliseconds.
 const PHASE: u64 = 6_000;
 
@@ -49,9 +51,10 @@ impl Containers {
                 };
                 let order = assignment.order.as_ref().map(|order| {
                     let state = self.advance(id, order, container, now);
-                    if matches!(order.work, Work::Stage { .. }) {
+                    if let Work::Stage { .. } | Work::Clone { .. } = order.work {
+                        let masked = if let Work::Clone { .. } = order.work { MASKED } else { 0 };
                         let is_done = state == OrderState::Done;
-                        let position = if is_done { restored(order.number) } else { u64::MAX };
+                        let position = if is_done { restored(order.number) | masked } else { u64::MAX };
                         host.volumes.insert(id, Volume { data: true, position });
                     }
                     report(order, state, self.0.get(&id).map_or(now, |it| it.since))
@@ -80,6 +83,7 @@ impl Containers {
             (_, Work::Stage { source, .. }) if source.backup.as_deref() == Some(DAMAGED) => {
                 OrderState::Failed
             }
+            (_, Work::Clone { mask, .. }) if mask.contains_key(DAMAGED) => OrderState::Failed,
             _ => OrderState::Done,
         };
         if next != progress.state {

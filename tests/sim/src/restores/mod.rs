@@ -2,7 +2,9 @@
 //!
 //! They are a series of their own (`--restores`). A fake volume holds a number that tells one restore's data from another's.
 
+pub mod clones;
 mod containers;
+mod disturb;
 mod quarantine;
 mod successor;
 
@@ -10,23 +12,23 @@ pub use quarantine::Quarantine;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_agent::container::status::ContainerPhase;
 use muster_core::query::restore::{self, Request};
 use muster_core::state::command::{CommandKind, Verb};
 use muster_core::state::format::STATE_FORMAT;
 use muster_core::state::platform_backup::PlatformSnapshot;
-use muster_core::state::{BackupChange, OperationKind, Outcome, SwapStep};
+use muster_core::state::{BackupChange, OperationKind, Outcome};
 use muster_model::backup::{Source, Target};
 use muster_model::ids::{MemberId, OperationId};
 use muster_model::spec::{
     BACKUP_ACCESS_KEY, BACKUP_PASSPHRASE, BACKUP_SECRET_KEY, BACKUP_SERVICE, declared_secret,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::containers::{Containers, DAMAGED, restored};
+use self::disturb::{bad_weather, confirm, fault};
 use crate::oracle::unfinished;
 use crate::scenario::{Failure, Tally, outcome};
-use crate::world::{FAIR, Weather, World, name};
+use crate::world::{FAIR, World, name};
 
 const APP: &str = "wiki";
 /// The length of the phase with faults, and the time in which everything must come right, in milliseconds.
@@ -34,8 +36,6 @@ const FAULTS: u64 = 400_000;
 const REPAIR: u64 = 600_000;
 /// Everything must stay right for this long, so that no older plan is on its way.
 const QUIET: u64 = 5_000;
-/// How long an operator keeps a host off after confirming that it is: longer than any message travels.
-const KEPT_OFF: u64 = 60_000;
 
 /// One seed.
 struct Run {
@@ -54,20 +54,45 @@ struct Run {
 /// # Errors
 /// An invariant was broken, or the platform did not recover.
 pub fn run(seed: u64) -> Result<Tally, Failure> {
-    let mut world = World::new(seed, 3 + (seed % 2) as usize, None);
-    for host in &mut world.hosts {
-        host.quarantine = Some(Quarantine::new());
-    }
-    let containers = Containers::default();
+    let (world, containers) = (with_repository(seed), Containers::default());
     let mut run =
         Run { world, containers, used: BTreeMap::new(), is_created: false, checked: BTreeSet::new() };
     let result = run.play(1 + seed % 3).and_then(|time| run.lose_data(seed % 4 < 2).map(|()| time));
     outcome(&run.world, result)
 }
 
+/// Hosts that keep replaced data, and the secrets of a backup repository.
+fn with_repository(seed: u64) -> World {
+    let mut world = World::new(seed, 3 + (seed % 2) as usize, None);
+    for host in &mut world.hosts {
+        host.quarantine = Some(Quarantine::new());
+    }
+    world.enter(CommandKind::RaiseFormat { to: STATE_FORMAT });
+    for secret in [BACKUP_ACCESS_KEY, BACKUP_SECRET_KEY, BACKUP_PASSPHRASE] {
+        let name = declared_secret(&name(secret));
+        world.enter(CommandKind::PutSecret {
+            name,
+            sealed: "eA==".to_owned(),
+            replaces: 0,
+            certificate: None,
+        });
+    }
+    world
+}
+
+fn apply(world: &mut World, services: &Value) {
+    let backup = json!({ "repository": "https://s3.example.com/backups" });
+    let networks = json!({ BACKUP_SERVICE: { "subnet": "172.31.60.0/22" } });
+    let spec = json!({ "muster": 1, "platform": "demo", "networks": networks, "backup": backup, "services": services });
+    world.apply_spec(serde_json::from_value(spec).expect("a literal spec"));
+    let snapshot = PlatformSnapshot { keys: [name(APP)].into(), ..PlatformSnapshot::default() };
+    world.state.platform_backup.last = Some(snapshot);
+}
+
 impl Run {
     fn play(&mut self, replicas: u64) -> Result<u64, String> {
-        self.create(replicas);
+        let app = json!({ "kind": "app", "image": "demo/wiki:1", "replicas": replicas, "backup": true, "volumes": ["data:/data"] });
+        apply(&mut self.world, &json!({ APP: app }));
         self.repair()?;
         self.is_created = true;
 
@@ -82,39 +107,16 @@ impl Run {
             return Err("a restore and a recall without faults did not both succeed".to_owned());
         }
 
-        let rng = &mut self.world.rng;
-        self.world.weather =
-            Weather { lost: rng.below(200), doubled: rng.below(200), delay: rng.between(50, 1_000) };
+        bad_weather(&mut self.world);
         let end = self.world.now + FAULTS;
         while self.world.now < end {
             self.tick()?;
             if self.world.now.is_multiple_of(1_000) {
-                self.fault();
+                fault(&mut self.world);
                 self.meddle();
             }
         }
         self.repair()
-    }
-
-    fn create(&mut self, replicas: u64) {
-        let world = &mut self.world;
-        world.enter(CommandKind::RaiseFormat { to: STATE_FORMAT });
-        let app = json!({ "kind": "app", "image": "demo/wiki:1", "replicas": replicas, "backup": true, "volumes": ["data:/data"] });
-        let backup = json!({ "repository": "https://s3.example.com/backups" });
-        let networks = json!({ BACKUP_SERVICE: { "subnet": "172.31.60.0/22" } });
-        let spec = json!({ "muster": 1, "platform": "demo", "networks": networks, "backup": backup, "services": { APP: app } });
-        world.apply_spec(serde_json::from_value(spec).expect("a literal spec"));
-        for secret in [BACKUP_ACCESS_KEY, BACKUP_SECRET_KEY, BACKUP_PASSPHRASE] {
-            let name = declared_secret(&name(secret));
-            world.enter(CommandKind::PutSecret {
-                name,
-                sealed: "eA==".to_owned(),
-                replaces: 0,
-                certificate: None,
-            });
-        }
-        let snapshot = PlatformSnapshot { keys: [name(APP)].into(), ..PlatformSnapshot::default() };
-        world.state.platform_backup.last = Some(snapshot);
     }
 
     fn tick(&mut self) -> Result<(), String> {
@@ -187,28 +189,6 @@ impl Run {
         Ok(())
     }
 
-    fn fault(&mut self) {
-        let world = &mut self.world;
-        let (now, at) = (world.now, world.rng.below(world.hosts.len() as u64) as usize);
-        let until = now + world.rng.between(3_000, 40_000);
-        let host = &mut world.hosts[at];
-        match world.rng.below(120) {
-            0 | 1 => world.lose_leader(now + 3_000),
-            2 | 3 if host.on(now) => host.restart_agent(now),
-            4 if host.on(now) => host.power_cut(until),
-            5 => host.hears_at = until,
-            6 => (host.heard_at, host.hears_at) = (until, until),
-            7 if host.on(now) => host.engine_at = until,
-            8 | 9 => {
-                let others = host.containers.values_mut().filter(|it| it.seen.slot.service.as_str() != APP);
-                for container in others.filter(|it| it.seen.running()) {
-                    container.seen.state = ContainerPhase::Stopped { code: 137 };
-                }
-            }
-            _ => {}
-        }
-    }
-
     fn meddle(&mut self) {
         match self.world.rng.below(100) {
             0..=5 => self.restore("good"),
@@ -223,7 +203,7 @@ impl Run {
                 let Some((operation, _)) = self.world.state.holder(&name(APP)) else { return };
                 self.world.enter(CommandKind::SteerOperation { operation, verb: Verb::Cancel });
             }
-            14..=30 => self.confirm(),
+            14..=30 => confirm(&mut self.world, APP),
             _ => {}
         }
     }
@@ -256,21 +236,6 @@ impl Run {
         if !self.world.state.kept.contains_key(&set) {
             self.used.retain(|id, _| !members.contains(id));
         }
-    }
-
-    /// Powers off the hosts that an operation asks about, and sees to it that their old containers do not start again.
-    fn confirm(&mut self) {
-        let world = &mut self.world;
-        let Some((operation, row)) = world.state.holder(&name(APP)) else { return };
-        let (Some(SwapStep::Confirm { lost }), Some(_)) = (row.swap_step(), &row.needs_operator) else {
-            return;
-        };
-        for host in world.hosts.iter_mut().filter(|host| lost.contains(&host.id)) {
-            host.kept_off = world.now + KEPT_OFF;
-            host.power_cut(host.kept_off);
-            host.containers.clear();
-        }
-        world.enter(CommandKind::SteerOperation { operation, verb: Verb::Continue });
     }
 
     /// All faults end. An operator acts only if a cancelled operation left the app held. Returns the time until all was right.

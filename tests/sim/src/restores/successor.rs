@@ -7,7 +7,7 @@ use muster_core::state::command::{Act, CommandKind};
 use muster_core::state::{BackupChange, ServiceBackups};
 use muster_model::time::Millis;
 
-use super::{APP, REPAIR, Run};
+use super::{APP, REPAIR, Run, fault};
 use crate::world::name;
 
 /// How long faults continue after the loss, in milliseconds.
@@ -34,7 +34,7 @@ impl Run {
                 return Err("the last backups of the lost data expire".to_owned());
             }
             if run.world.now < calm && run.world.now.is_multiple_of(1_000) {
-                run.fault();
+                fault(&mut run.world);
             }
             Ok(run.back_up(Some(&last.lineage)))
         })

@@ -30,11 +30,10 @@ OBSTACLES = (
     ("row_security_active(oid)", "row-level security hides rows of", "give the user BYPASSRLS"),
 )
 OMISSIONS = (
-    ("unlogged tables keep the rows that they have at the start", f"SELECT oid::regclass::text FROM ({catalog.RELATIONS}) c WHERE relkind = 'r' AND relpersistence = 'u'"),
+    ("unlogged tables are copied only once, at `start`", f"SELECT oid::regclass::text FROM ({catalog.RELATIONS}) c WHERE relkind = 'r' AND relpersistence = 'u'"),
     ("materialized views need a refresh afterwards", f"SELECT oid::regclass::text FROM ({catalog.RELATIONS}) c WHERE relkind = 'm'"),
-    ("tables of extensions keep the rows that they have at the start", "SELECT unnest(extconfig)::regclass::text FROM pg_extension WHERE extname <> 'pg_cron'"),
+    ("tables of extensions are copied only once, at `start`", "SELECT unnest(extconfig)::regclass::text FROM pg_extension WHERE extname <> 'pg_cron'"),
     ("scheduled jobs are not copied", "SELECT extname FROM pg_extension WHERE extname = 'pg_cron'"),
-    ("large objects must not change during the import", "SELECT count(*) || ' found' FROM pg_largeobject_metadata HAVING count(*) > 0"),
     ("event triggers are not copied", "SELECT evtname FROM pg_event_trigger"),
     ("publications are not copied", "SELECT pubname FROM pg_publication WHERE pubname !~ '^muster_import_'"),
     ("grants are not copied; use `readers` and `writers` for", f"""SELECT DISTINCT replace(grantee::regrole::text, '-', 'PUBLIC')
@@ -54,7 +53,9 @@ def check(control: Connection, source: Connection, database: str) -> Json:
                       f"the source needs {SOURCE_MIN} or later, and the target {max(TARGET_MIN, theirs)} or later; otherwise use a dump")
     problems = [f"{problem}; {fix}" for query, problem, fix in REQUIREMENTS if not value(source, f"SELECT {query}")]
     problems += [f"{problem}: {listed(names)}; {fix}" for condition, problem, fix in OBSTACLES if (names := relations(source, condition))]
-    omissions = [f"{text}: {listed(names)}" for text, query in OMISSIONS if (names := column(source, query))]
+    omissions = omitted(source)
+    if count := value(source, "SELECT count(*) FROM pg_largeobject_metadata"):
+        omissions.append(f"large objects must not change during the import: {count} found")
     origin, target = value(source, DATABASE, source.info.dbname), value(control, DATABASE, database)
     if target and _locale(target) != _locale(origin):
         omissions.append(f"text may sort differently: the source has {_flow(_locale(origin))}, and the target {_flow(_locale(target))}")
@@ -73,6 +74,10 @@ def check(control: Connection, source: Connection, database: str) -> Json:
         "spec": [f"{key}: [{', '.join(map(_flow, entries))}]" for key, entries in spec.items() if entries],
         "total_bytes": value(source, "SELECT pg_database_size(current_database())"),
     }
+
+
+def omitted(source: Connection) -> list[str]:
+    return [f"{text}: {listed(names)}" for text, query in OMISSIONS if (names := column(source, query))]
 
 
 def owner_of(control: Connection, database: str) -> str:

@@ -4,6 +4,7 @@ import contextlib
 import time
 
 from . import catalog, fence, teardown, verify
+from .check import omitted
 from .record import DONE, FOLLOWING, SWITCHING, Import
 from .session import Connection, Refused, emit, local, psycopg, run, sql, value
 
@@ -19,10 +20,12 @@ def finish(control: Connection, job: Import) -> None:
             _require_empty(job)
             fence.close_until(source, job, fence.NEVER)
             tables, rows = verify.compare(source, staging, job)
+            omissions = omitted(source)
             fence.install(source, job)
+            verify.compare_large_objects(source, staging)
             verify.catch_up(source, staging, job, verify.CATCH_UP_SECONDS)
             emit(progress="stopping the source's writes")
-            job.result = {"tables": tables, "rows": rows, "paused_at": time.time()}
+            job.result = {"tables": tables, "rows": rows, "omissions": omissions, "paused_at": time.time()}
             _seal(source, staging, job)
         job.phase = SWITCHING
         job.save(control)

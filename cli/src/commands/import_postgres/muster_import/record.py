@@ -6,7 +6,8 @@ from dataclasses import asdict, dataclass, field
 from .session import Connection, Json, Refused, connect, psycopg, value
 
 COPYING, FOLLOWING, SWITCHING, DONE, ABORTING = "copying", "following", "switching", "done", "aborting"
-# The first key of the advisory locks.
+FORMAT = 1
+# The first key of the advisory locks. The primary's monitoring query looks for it too.
 LOCKS = 7237129
 
 
@@ -24,7 +25,7 @@ class Import:
     schema: dict[str, str] = field(default_factory=dict)
     error: Json | None = None
     result: Json = field(default_factory=dict)
-    format: int = 1
+    format: int = FORMAT
 
     def save(self, control: Connection) -> None:
         control.execute("CREATE TABLE IF NOT EXISTS muster.imports (database text PRIMARY KEY, state json NOT NULL)")
@@ -38,7 +39,13 @@ class Import:
 def load(control: Connection) -> dict[str, Import]:
     if not value(control, "SELECT to_regclass('muster.imports')"):
         return {}
-    return {database: Import(**state) for database, state in control.execute("SELECT database, state FROM muster.imports")}
+    return {database: decode(state) for database, state in control.execute("SELECT database, state FROM muster.imports")}
+
+
+def decode(state: Json) -> Import:
+    if state["format"] != FORMAT:
+        raise Refused("import-newer-format", f"the import into {state['database']} was started by a newer version of Muster", "use that version's CLI")
+    return Import(**state)
 
 
 def holder(control: Connection, database: str) -> int | None:

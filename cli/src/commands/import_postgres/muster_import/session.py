@@ -8,7 +8,7 @@ from typing import Any
 import psycopg  # type: ignore[import-not-found]
 from psycopg import sql
 
-__all__ = ["Connection", "Json", "Refused", "column", "connect", "emit", "local", "psycopg", "run", "sql", "value"]
+__all__ = ["APPLY_SETTINGS", "Connection", "Json", "Refused", "column", "connect", "emit", "local", "psycopg", "run", "sql", "value"]
 
 Connection = Any
 Json = dict[str, Any]
@@ -21,6 +21,8 @@ SETTINGS = {
     "idle_in_transaction_session_timeout": "0", "tcp_keepalives_idle": "10", "tcp_keepalives_interval": "5", "tcp_keepalives_count": "3",
     "TimeZone": "UTC", "DateStyle": "ISO", "IntervalStyle": "postgres", "extra_float_digits": "3", "bytea_output": "hex", "lc_monetary": "C",
 }
+APPLY_SETTINGS = f"""DO $$ BEGIN
+  PERFORM set_config(key, value, false) FROM json_each_text('{json.dumps(SETTINGS)}') WHERE current_setting(key, true) IS NOT NULL; END $$"""
 # Some statements on the target contain the source's password.
 UNLOGGED = ("-c log_statement=none -c log_min_error_statement=panic -c log_min_duration_statement=-1 -c log_min_duration_sample=-1"
             " -c log_transaction_sample_rate=0 -c track_activities=off -c pg_stat_statements.track=none")
@@ -46,7 +48,7 @@ def connect(conninfo: str, **parameters: str) -> Connection:
     # A replication connection accepts only the simple query protocol.
     db = psycopg.connect(conninfo, autocommit=True, client_encoding="UTF8", cursor_factory=psycopg.ClientCursor, **parameters)
     db.execute("SET search_path = pg_catalog; RESET ROLE")
-    db.execute("SELECT set_config(key, value, false) FROM json_each_text(%s) WHERE current_setting(key, true) IS NOT NULL", (json.dumps(SETTINGS),))
+    db.execute(APPLY_SETTINGS)
     return db
 
 

@@ -1,19 +1,17 @@
-"""Copies the slot's snapshot into the staging database with pg_dump and pg_restore, and subscribes to the later changes.
+"""Copies the slot's snapshot into the staging database, and subscribes to the later changes.
 
 Unlike the first copy of a subscription, this builds the indexes after the rows.
 """
 
-import os
 import re
 import secrets
-import subprocess
 import tempfile
-from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 from . import catalog, teardown
 from .record import FOLLOWING, Import
-from .session import Connection, Refused, column, local, psycopg, run, sql, value
+from .session import Connection, local, run, sql, value
+from .tools import Tools
 
 # Each of the largest tables gets a pipe of its own.
 SEPARATE_MAX = 64
@@ -36,7 +34,7 @@ def copy(control: Connection, job: Import) -> None:
         with job.source(replication="database") as exporter:
             exporter.execute("SET lock_timeout = 0")
             snapshot = exporter.execute(f"CREATE_REPLICATION_SLOT {job.name} LOGICAL pgoutput EXPORT_SNAPSHOT").fetchone()[2]
-            tools = _Tools(job, login, snapshot, Path(scratch))
+            tools = Tools(job, login, snapshot, Path(scratch))
             begin("copying the schema")
             tools.save_schema()
             tools.restore_schema("--section=pre-data")
@@ -82,61 +80,3 @@ def _create_staging(control: Connection, source: Connection, job: Import) -> str
     address = re.findall(r"connect_address: ([\d.]+):", Path("/muster/patroni.yml").read_text())[0]
     encryption = "require" if value(control, "SELECT true FROM pg_hba_file_rules WHERE type = 'hostssl'") else "disable"
     return f"host={address} dbname={job.name} user={job.name} password={password} sslmode={encryption} options='-c synchronous_commit=off'"
-
-
-def _without_password(conninfo: str, name: str) -> tuple[str, dict[str, str]]:
-    """A tool's argument, and its environment."""
-    parameters = psycopg.conninfo.conninfo_to_dict(conninfo, application_name=name)
-    environment = {**os.environ, "PGPASSWORD": parameters.pop("password", "")}
-    return f"--dbname={psycopg.conninfo.make_conninfo(**parameters)}", environment
-
-
-class _Tools:
-    def __init__(self, job: Import, login: str, snapshot: str, scratch: Path) -> None:
-        source, self.dump_environment = _without_password(job.conninfo, job.name)
-        target, self.restore_environment = _without_password(login, job.name)
-        self.job, self.archive, self.selection = job, scratch / "schema", scratch / "selection"
-        self.dump = ["pg_dump", source, "--no-password", f"--snapshot={snapshot}", "--format=custom", "--no-publications", "--no-subscriptions"]
-        if "extension pg_cron" in job.schema:
-            self.dump += ["--exclude-extension=pg_cron", "--exclude-schema=cron"]
-        self.restore = ["pg_restore", target, f"--role={job.owner}", "--no-owner", "--no-acl", "--no-tablespaces", "--exit-on-error"]
-
-    def save_schema(self) -> None:
-        _output([*self.dump, "--section=pre-data", "--section=post-data", f"--file={self.archive}"], self.dump_environment)
-        with local(self.job.name) as staging:
-            present = "|".join(map(re.escape, column(staging, "SELECT nspname FROM pg_namespace")))
-        skipped = re.compile(rf"\d+; \d+ \d+ (EVENT TRIGGER|COMMENT - (EXTENSION|EVENT TRIGGER)|SCHEMA - ({present})) ")
-        entries = _output(["pg_restore", "--list", str(self.archive)], self.restore_environment).split("\n")
-        self.selection.write_text("\n".join(entry for entry in entries if not skipped.match(entry)))
-
-    def restore_schema(self, *options: str) -> None:
-        _output([*self.restore, *options, f"--use-list={self.selection}", str(self.archive)], self.restore_environment)
-
-    def copy_rows(self, large: list[str]) -> None:
-        parts = [[f"--table={table}"] for table in large] + [[f"--exclude-table-data={table}" for table in large]]
-        pool = ThreadPoolExecutor(self.job.jobs)
-        try:
-            for done in as_completed([pool.submit(self._pipe, part) for part in parts]):
-                done.result()
-        finally:
-            pool.shutdown(wait=False, cancel_futures=True)
-
-    def _pipe(self, selection: list[str]) -> None:
-        command = [*self.dump, "--section=data", "--compress=0", *selection]
-        with tempfile.TemporaryFile() as errors:
-            with subprocess.Popen(command, env=self.dump_environment, stdout=subprocess.PIPE, stderr=errors) as dump:
-                restore = subprocess.run(self.restore, env=self.restore_environment, stdin=dump.stdout, stderr=errors, check=False)
-            errors.seek(0)
-            if dump.returncode or restore.returncode:
-                raise _failure(errors.read())
-
-
-def _output(command: list[str], environment: dict[str, str]) -> str:
-    done = subprocess.run(command, env=environment, capture_output=True, check=False)
-    if done.returncode:
-        raise _failure(done.stderr)
-    return done.stdout.decode(errors="replace")
-
-
-def _failure(output: bytes) -> Refused:
-    return Refused("import-copy-failed", output.decode(errors="replace").strip()[:1500], "remove the cause, and run `start` again")

@@ -14,6 +14,13 @@ CATCH_UP_SECONDS = 60
 LOCKED_SECONDS = 2
 SNAPSHOT = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT"
 COLUMNS = "SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped"
+# In pieces of 16 MiB, because an object can be larger than any value.
+LARGE_OBJECTS = """WITH RECURSIVE pieces AS (
+    SELECT oid, 0::bigint AS position, true AS continues, 0::bigint AS hash FROM pg_largeobject_metadata
+    UNION ALL
+    SELECT oid, position + length(data), length(data) = 1 << 24, ('x' || md5(concat_ws(' ', oid, position, md5(data))))::bit(64)::bigint
+    FROM pieces, lo_get(oid, position, 1 << 24) data WHERE continues
+) SELECT sum(hash) FROM pieces"""
 
 
 def catch_up(source: Connection, staging: Connection, job: Import, seconds: float) -> None:
@@ -53,3 +60,10 @@ def compare(source: Connection, staging: Connection, job: Import) -> tuple[int, 
                               "run `abort`, and then `start` again")
             rows += int(found[0])
     return len(tables), rows
+
+
+def compare_large_objects(source: Connection, staging: Connection) -> None:
+    """They are not replicated, so any change since the copy would be lost."""
+    if value(source, LARGE_OBJECTS) != value(staging, LARGE_OBJECTS):
+        raise Refused("import-mismatch", "large objects have changed at the source since the copy, and replication does not carry them",
+                      "stop what writes them, run `abort`, and then `start` again")

@@ -1,0 +1,114 @@
+"""Copies the schema and the rows of a snapshot with PostgreSQL's client programs."""
+
+import contextlib
+import os
+import re
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from pathlib import Path
+
+from .record import Import
+from .session import (
+    APPLY_SETTINGS,
+    Refused,
+    column,
+    connect,
+    local,
+    psycopg,
+    run,
+    value,
+)
+
+BLOCK_BYTES, LAG_BYTES_MAX = 1 << 20, 8 << 20
+STANDBY_LAG = "SELECT min(pg_current_wal_insert_lsn() - flush_lsn) FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')"
+STORED_COLUMNS = """SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
+    WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''"""
+
+
+def _without_password(conninfo: str, name: str) -> tuple[str, dict[str, str]]:
+    """A tool's argument, and its environment."""
+    parameters = psycopg.conninfo.conninfo_to_dict(conninfo, application_name=name)
+    environment = {**os.environ, "PGPASSWORD": parameters.pop("password", "")}
+    return f"--dbname={psycopg.conninfo.make_conninfo(**parameters)}", environment
+
+
+class Tools:
+    def __init__(self, job: Import, login: str, snapshot: str, scratch: Path) -> None:
+        self.login, self.snapshot = login, snapshot
+        self.source, self.dump_environment = _without_password(job.conninfo, job.name)
+        target, self.restore_environment = _without_password(login, job.name)
+        self.job, self.archive, self.selection = job, scratch / "schema", scratch / "selection"
+        self.dump = ["pg_dump", self.source, "--no-password", f"--snapshot={snapshot}", "--format=custom", "--no-publications", "--no-subscriptions"]
+        if "extension pg_cron" in job.schema:
+            self.dump += ["--exclude-extension=pg_cron", "--exclude-schema=cron"]
+        self.restore = ["pg_restore", target, f"--role={job.owner}", "--no-owner", "--no-acl", "--no-tablespaces", "--exit-on-error"]
+
+    def save_schema(self) -> None:
+        _output([*self.dump, "--section=pre-data", "--section=post-data", f"--file={self.archive}"], self.dump_environment)
+        with local(self.job.name) as staging:
+            present = "|".join(map(re.escape, column(staging, "SELECT nspname FROM pg_namespace")))
+        skipped = re.compile(rf"\d+; \d+ \d+ (EVENT TRIGGER|COMMENT - (EXTENSION|EVENT TRIGGER)|SCHEMA - ({present})) ")
+        entries = _output(["pg_restore", "--list", str(self.archive)], self.restore_environment).split("\n")
+        self.selection.write_text("\n".join(entry for entry in entries if not skipped.match(entry)))
+
+    def restore_schema(self, *options: str) -> None:
+        _output([*self.restore, *options, f"--use-list={self.selection}", str(self.archive)], self.restore_environment)
+
+    def copy_rows(self, large: list[str]) -> None:
+        pool = ThreadPoolExecutor(self.job.jobs)
+        try:
+            for done in as_completed([*(pool.submit(self._copy_table, table) for table in large), pool.submit(self._copy_others, large)]):
+                done.result()
+        finally:
+            pool.shutdown(wait=False, cancel_futures=True)
+
+    def _copy_table(self, table: str) -> None:
+        """With FREEZE. Otherwise the index build and the first vacuum would each write all of its pages to the WAL again."""
+        with connect(self.login) as target:
+            run(target, "SET ROLE {}", self.job.owner)
+            columns = f"{table} ({names})" if (names := value(target, STORED_COLUMNS, table)) else table
+            steps = ("SET search_path = pg_catalog; SET client_encoding = UTF8", APPLY_SETTINGS,
+                     f"BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT '{self.snapshot}'", f"COPY {columns} TO STDOUT")
+            command = ["psql", "-Xq", "--no-password", "--set=ON_ERROR_STOP=1", self.source, *(f"--command={step}" for step in steps)]
+            with target.transaction():
+                target.execute(f"TRUNCATE ONLY {table}")
+                with target.cursor().copy(f"COPY {columns} FROM STDIN (FREEZE)") as rows:
+                    self._relay(command, rows.write)
+
+    def _copy_others(self, large: list[str]) -> None:
+        command = [*self.dump, "--section=data", "--compress=0", *(f"--exclude-table-data={table}" for table in large)]
+        with tempfile.TemporaryFile() as errors:
+            with (contextlib.suppress(BrokenPipeError),
+                  subprocess.Popen(self.restore, env=self.restore_environment, stdin=subprocess.PIPE, stderr=errors) as restore):
+                assert restore.stdin
+                self._relay(command, restore.stdin.write)
+            errors.seek(0)
+            if restore.wait():
+                raise _failure(errors.read())
+
+    def _relay(self, command: list[str], write: Callable[[bytes], object]) -> None:
+        """No faster than the synchronous standby receives the WAL, because every commit on the target waits behind it."""
+        with local() as control, tempfile.TemporaryFile() as errors:
+            with subprocess.Popen(command, env=self.dump_environment, stdout=subprocess.PIPE, stderr=errors) as reader:
+                assert reader.stdout
+                while block := reader.stdout.read(BLOCK_BYTES):
+                    write(block)
+                    while (value(control, STANDBY_LAG) or 0) > LAG_BYTES_MAX:
+                        time.sleep(0.02)
+            errors.seek(0)
+            if reader.returncode:
+                raise _failure(errors.read())
+
+
+def _output(command: list[str], environment: dict[str, str]) -> str:
+    done = subprocess.run(command, env=environment, capture_output=True, check=False)
+    if done.returncode:
+        raise _failure(done.stderr)
+    return done.stdout.decode(errors="replace")
+
+
+def _failure(output: bytes) -> Refused:
+    return Refused("import-copy-failed", output.decode(errors="replace").strip()[:1500], "remove the cause, and run `start` again")
