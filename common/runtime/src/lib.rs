@@ -3,6 +3,7 @@
 pub mod access;
 pub mod access_complete;
 pub mod audit;
+pub mod backoff;
 pub mod ca;
 pub mod certificate;
 pub mod clock;

@@ -3,7 +3,6 @@
 use super::{
     HealthWord, Liveness, MemberView, OperationState, RevisionCause, RevisionView, Scheduling, ServiceView,
 };
-use crate::spec::Size;
 use crate::time::Timestamp;
 
 /// Shown in place of the health of a service that has never been available.
@@ -107,15 +106,14 @@ pub const fn scheduling(scheduling: Scheduling) -> &'static str {
     }
 }
 
-/// In the largest unit that leaves something to read: `3.8GiB`.
+/// A byte count in its largest binary unit, truncated to one decimal: `1023 B`, `1.5 GiB`.
 #[must_use]
 pub fn size(bytes: u64) -> String {
-    const MIB: f64 = 1_048_576.0;
-    match bytes {
-        0..1_048_576 => Size(bytes).to_string(),
-        1_048_576..1_073_741_824 => format!("{:.0}MiB", bytes as f64 / MIB),
-        _ => format!("{:.1}GiB", bytes as f64 / MIB / 1024.0),
-    }
+    let units = [(40_u32, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
+    units.into_iter().find(|(shift, _)| bytes >> shift > 0).map_or_else(
+        || format!("{bytes} B"),
+        |(shift, unit)| format!("{}.{} {unit}", bytes >> shift, ((bytes % (1_u64 << shift)) * 10) >> shift),
+    )
 }
 
 /// What a revision changed.
@@ -127,4 +125,15 @@ pub fn revision_change(one: &RevisionView) -> Option<String> {
         RevisionCause::Change if one.revision.0 == 1 => "created".to_owned(),
         RevisionCause::Change => Some(one.changed.join(", ")).filter(|text| !text.is_empty())?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::size;
+
+    #[test]
+    fn sizes_use_the_largest_unit() {
+        let sizes = [0, 1023, 1024, 300 << 20, 1536 << 20, u64::MAX].map(size);
+        assert_eq!(sizes, ["0 B", "1023 B", "1.0 KiB", "300.0 MiB", "1.5 GiB", "16777215.9 TiB"]);
+    }
 }
