@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use muster_proto::identity::RenewRequest;
 use muster_proto::identity::identity_client::IdentityClient;
+use muster_runtime::backoff::Backoff;
 use muster_runtime::clock::SharedClock;
 use muster_runtime::dial;
 use muster_runtime::rpc;
@@ -19,8 +20,8 @@ use crate::state::identity_dir::{Coordinator, Link};
 const LOOK: Duration = Duration::from_secs(1);
 /// Longest wait of a host with its renewal after the CA was rotated.
 const STAGGER: Duration = Duration::from_secs(3);
-/// First and longest wait between two attempts.
-const AGAIN: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// Delays between renewal attempts.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// Runs until the group is cancelled.
 ///
@@ -32,7 +33,7 @@ pub async fn run(link: Arc<Link>, clock: SharedClock, group: TaskGroup) -> Resul
 }
 
 async fn keep_valid(link: &Link, clock: &SharedClock) {
-    let mut wait = AGAIN.0;
+    let mut backoff = RETRY;
     loop {
         let due =
             link.tls.credentials().is_none_or(|ours| ours.certificate().renew_at_ms() <= clock.now_ms());
@@ -42,7 +43,7 @@ async fn keep_valid(link: &Link, clock: &SharedClock) {
             tokio::time::sleep(stagger(link)).await;
         }
         if !due && !rotated {
-            wait = AGAIN.0;
+            backoff.reset();
             tokio::time::sleep(LOOK).await;
             continue;
         }
@@ -51,8 +52,7 @@ async fn keep_valid(link: &Link, clock: &SharedClock) {
             Err(error) => tracing::warn!(%error, "cannot renew the certificate; will retry"),
         }
         // After a success too: with a clock ahead of the coordinators' the new one is due at once.
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(AGAIN.1);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

@@ -14,6 +14,7 @@ use muster_proto::agents::agents_client::AgentsClient;
 use muster_proto::agents::{AgentHello, Beat, FromAgent, LogChunk, ToAgent, from_agent, to_agent};
 use muster_proto::identity::identity_client::IdentityClient;
 use muster_proto::{PROTOCOL_MAX, PROTOCOL_MIN};
+use muster_runtime::backoff::Backoff;
 use muster_runtime::simulated;
 use muster_runtime::tasks::{OnError, TaskGroup};
 use muster_runtime::{dial, rpc};
@@ -49,8 +50,8 @@ const SILENCE: Duration = Duration::from_secs(2);
 const SILENCE_OF_LOST: Duration = Duration::from_secs(1);
 /// The same while other things come, but no answer to a beat: what this host says may be lost on its way.
 const UNANSWERED: Duration = Duration::from_secs(3);
-/// First and longest wait between two attempts.
-const AGAIN: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// Delays between connection attempts, before jitter.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 /// Wait of a host that nothing but refusals answered for so long: it was removed or revoked. Sooner it may be that a
 /// coordinator does not know it yet.
 const UNWANTED: Duration = Duration::from_secs(60);
@@ -88,7 +89,7 @@ pub async fn run(shared: Arc<Shared>, link: Arc<Link>, group: TaskGroup) -> Resu
 }
 
 async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, over: &CancellationToken) {
-    let (mut wait, mut said) = (AGAIN.0, BTreeSet::new());
+    let (mut backoff, mut said) = (RETRY, BTreeSet::new());
     let mut refused: Option<Instant> = None;
     loop {
         over.run_until_cancelled(shared.until_silent(false)).await;
@@ -108,7 +109,7 @@ async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, over: &
             End::NotLeader(_) => try_next(link),
             End::Broke(why) => {
                 tracing::info!(why, "session ended");
-                wait = AGAIN.0;
+                backoff.reset();
                 said.clear();
             }
             End::Failed(why) | End::Unwanted(why) => {
@@ -126,12 +127,12 @@ async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, over: &
         }
         // The next leader needs this host's report to declare the last one's host lost.
         if silent.just_lost_any(&link.endpoints) {
-            wait = AGAIN.0;
+            backoff.reset();
         }
         let unwanted = refused.is_some_and(|since| since.elapsed() >= REFUSED_FOR);
-        let pause = jittered(if unwanted { UNWANTED } else { wait });
+        let delay = backoff.next_delay();
+        let pause = jittered(if unwanted { UNWANTED } else { delay });
         over.run_until_cancelled(tokio::time::sleep(pause)).await;
-        wait = (wait * 2).min(AGAIN.1);
     }
 }
 

@@ -13,6 +13,7 @@ use muster_model::image::pin::{
     Content, ImageProblem, PlannedImage, ProblemCode, PullSource, RegistryLogin, native_architecture,
 };
 use muster_model::image::supply_command;
+use muster_runtime::backoff::Backoff;
 use muster_runtime::tasks::TaskGroup;
 use tokio::time::Instant;
 
@@ -22,8 +23,8 @@ use crate::shared::{Shared, pause};
 
 /// Pulls at the same time.
 const PULLS: usize = 2;
-/// First and longest wait after a failed pull.
-const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(120));
+/// Delays after failed pulls of one image.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(120));
 /// Between two checks while an image is missing, and while none is.
 const BUSY: Duration = Duration::from_secs(1);
 const IDLE: Duration = Duration::from_secs(60);
@@ -33,7 +34,7 @@ const STEP: u64 = 20;
 /// When a failed pull is tried again.
 struct Retry {
     at: Instant,
-    wait: Duration,
+    backoff: Backoff,
     /// Generation counter of the plan at the failure. A new plan may bring a login, and ends the wait.
     plan: u64,
 }
@@ -65,19 +66,20 @@ async fn supply(shared: &Shared, contents: &Contents) {
             }
         }
         tokio::select! {
-                    Some((result, tag)) = pulls.next() => {
-                        pulling.remove(&tag);
-                        if let Err(problem) = result {
-                            tracing::warn!(tag, code = ?problem.code, detail = problem.detail, "image pull failed");
-        shared.images.pull_failed(&tag);
-                            report(shared, &tag, problem.to_string());
-                            let wait = retries.get(&tag).map_or(RETRY.0, |retry| (retry.wait * 2).min(RETRY.1));
-                            retries.insert(tag, Retry { at: Instant::now() + wait, wait, plan });
-                        }
-                        shared.wake.notify_one();
-                    }
-                    () = pause(period, &shared.images.supply_wake) => {}
+            Some((result, tag)) = pulls.next() => {
+                pulling.remove(&tag);
+                if let Err(problem) = result {
+                    tracing::warn!(tag, code = ?problem.code, detail = problem.detail, "image pull failed");
+                    shared.images.pull_failed(&tag);
+                    report(shared, &tag, problem.to_string());
+                    let mut backoff = retries.get(&tag).map_or(RETRY, |retry| retry.backoff);
+                    let at = Instant::now() + backoff.next_delay();
+                    retries.insert(tag, Retry { at, backoff, plan });
                 }
+                shared.wake.notify_one();
+            }
+            () = pause(period, &shared.images.supply_wake) => {}
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use muster_model::ids::MemberId;
 use muster_model::plan::{Ask, MemberPlan, ProbeSpec, SetupAsk, digest_of};
+use muster_runtime::backoff::Backoff;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::container::secrets::SecretMap;
@@ -14,8 +15,10 @@ use crate::probes::{prober, request};
 use crate::shared::Shared;
 
 const LOOK: Duration = Duration::from_millis(500);
-/// The first and the longest pause after a failure.
-const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(20));
+/// Delays after failed runs.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), INTERVAL_MIN);
+/// The shortest interval after a successful run.
+const INTERVAL_MIN: Duration = Duration::from_secs(20);
 
 /// The time for which an agent must have been connected before it takes its host plan for current.
 const PLAN_ARRIVES: Duration = Duration::from_secs(3);
@@ -26,7 +29,7 @@ struct Last {
     inputs: String,
     /// When the next one is due; absent while it is in progress.
     again: Option<Instant>,
-    failures: u32,
+    backoff: Backoff,
 }
 
 /// Runs until it is dropped.
@@ -47,9 +50,11 @@ pub async fn run(shared: &Shared) {
             }
             Some((member, pause)) = in_progress.next(), if !in_progress.is_empty() => {
                 let Some(last) = runs.get_mut(&member) else { continue };
-                let backoff = RETRY.0.saturating_mul(2_u32.saturating_pow(last.failures)).min(RETRY.1);
-                last.again = Some(Instant::now() + pause.unwrap_or(backoff));
-                last.failures = if pause.is_some() { 0 } else { last.failures.saturating_add(1) };
+                if pause.is_some() {
+                    last.backoff.reset();
+                }
+                let pause = pause.unwrap_or_else(|| last.backoff.next_delay());
+                last.again = Some(Instant::now() + pause);
             }
         }
     }
@@ -62,7 +67,7 @@ async fn once(shared: &Shared, member: MemberId, spec: ProbeSpec) -> (MemberId, 
     if !answer.ok {
         tracing::warn!(%member, error = answer.body, "setup steps failed");
     }
-    let pause = answer.ok.then(|| Duration::from_millis(spec.every_ms).max(RETRY.1));
+    let pause = answer.ok.then(|| Duration::from_millis(spec.every_ms).max(INTERVAL_MIN));
     prober::keep(shared, member, &spec.name, answer, started.elapsed()).await;
     (member, pause)
 }
@@ -95,8 +100,8 @@ fn due(
         let last =
             runs.get(&member.member).filter(|last| last.inputs == inputs && result(&spec.name).is_some());
         if last.and_then(|last| last.again).is_none_or(|again| again <= Instant::now()) {
-            let failures = last.map_or(0, |last| last.failures);
-            runs.insert(member.member, Last { inputs, again: None, failures });
+            let backoff = last.map_or(RETRY, |last| last.backoff);
+            runs.insert(member.member, Last { inputs, again: None, backoff });
             due.push((member.member, spec.clone()));
         }
     }

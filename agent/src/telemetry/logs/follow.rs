@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt};
+use muster_runtime::backoff::Backoff;
 use muster_runtime::telemetry::recent::now_ns;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -175,7 +176,8 @@ impl Follower {
 
     /// Waits until the container runs or has unread lines. Docker is asked less often while nothing happens to it.
     async fn until_more(&mut self) -> Result<(), EngineError> {
-        let (mut known, mut interval, mut due) = (None, TICK, Instant::now());
+        let (mut known, mut due) = (None, Instant::now());
+        let mut backoff = Backoff::new(TICK * 2, CHECK_RARELY);
         loop {
             sleep(TICK).await;
             let (running, activity) = {
@@ -189,7 +191,8 @@ impl Follower {
                 return Ok(());
             }
             if activity != known {
-                (known, interval) = (activity, TICK);
+                known = activity;
+                backoff.reset();
             } else if Instant::now() < due {
                 continue;
             }
@@ -197,8 +200,7 @@ impl Follower {
             if std::mem::replace(&mut self.last_seen, last) != last {
                 return Ok(());
             }
-            interval = (interval * 2).min(CHECK_RARELY);
-            due = Instant::now() + interval;
+            due = Instant::now() + backoff.next_delay();
         }
     }
 }

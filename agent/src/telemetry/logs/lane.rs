@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::Request;
 use http_body_util::Full;
 use muster_model::plan::{LogStore, LogsPlan};
+use muster_runtime::backoff::Backoff;
 use muster_runtime::tasks::{OnError, TaskGroup};
 use muster_runtime::telemetry::recent::now_ns;
 use tokio::sync::mpsc;
@@ -25,8 +26,7 @@ use crate::shared::Shared;
 const LINGER: Duration = Duration::from_secs(1);
 const CONNECT: Duration = Duration::from_secs(2);
 const REQUEST: Duration = Duration::from_secs(15);
-const RETRY_FIRST: Duration = Duration::from_millis(250);
-const RETRY_MAX: Duration = Duration::from_secs(4);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 /// Between two warnings, which are themselves sent to the store. Shorter outages, such as a restart, get none.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 /// Bytes of Muster's own lines that wait for the store.
@@ -147,7 +147,7 @@ impl Lane {
 
     /// Returns once the store has accepted the lines, or rejected them for good.
     async fn deliver(&self, body: Bytes, lines: u64, warned: &mut Option<Instant>) {
-        let (store, began, mut pause) = (self.target.store.address, Instant::now(), RETRY_FIRST);
+        let (store, began, mut backoff) = (self.target.store.address, Instant::now(), RETRY);
         let mut may_warn = || {
             let due = warned.is_none_or(|at| at.elapsed() >= WARN_EVERY);
             due.then(|| *warned = Some(Instant::now())).is_some()
@@ -173,8 +173,7 @@ impl Lane {
             if began.elapsed() >= WARN_EVERY && may_warn() {
                 tracing::warn!(%store, error, "cannot send logs; retrying");
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            sleep(backoff.next_delay()).await;
         }
     }
 
