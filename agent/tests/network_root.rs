@@ -16,7 +16,8 @@ use std::process::{Child, Command};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use muster_agent::container::runtime::networks::{EngineError, EngineNetwork, NetworkEngine};
+use muster_agent::container::runtime::EngineError;
+use muster_agent::container::runtime::networks::{EngineNetwork, NetworkEngine};
 use muster_agent::decide::network_problem::Problem;
 use muster_agent::network::{Network, gone};
 use muster_model::ids::Name;

@@ -35,8 +35,7 @@ use super::docker_logs::{self, LogEntry, LogRange};
 use super::docker_networks::DockerNetworks;
 use super::docker_program::{converse, kill};
 use super::images::{EngineImage, ImageStore};
-use super::networks::engine_network;
-use super::networks::{EngineError as NetworkError, EngineNetwork, NetworkEngine};
+use super::networks::{EngineNetwork, NetworkEngine, engine_network};
 use super::oom_kills::OomKills;
 use super::recent::Recent;
 use super::{
@@ -111,9 +110,8 @@ impl DockerEngine {
         kills
     }
 
-    async fn network_client(&self) -> Result<DockerNetworks, NetworkError> {
-        let client = self.client().await.map_err(|error| NetworkError(error.to_string()))?;
-        Ok(DockerNetworks::new(client.clone()))
+    async fn network_client(&self) -> Result<DockerNetworks, EngineError> {
+        Ok(DockerNetworks::new(self.client().await?.clone()))
     }
 
     pub(super) async fn client(&self) -> Result<&Docker, EngineError> {
@@ -474,15 +472,15 @@ impl ContainerRuntime for DockerEngine {
 }
 
 impl NetworkEngine for Arc<DockerEngine> {
-    async fn networks(&self) -> Result<Vec<EngineNetwork>, NetworkError> {
+    async fn networks(&self) -> Result<Vec<EngineNetwork>, EngineError> {
         self.network_client().await?.networks().await
     }
 
-    async fn create_network(&self, wanted: &EngineNetwork) -> Result<(), NetworkError> {
+    async fn create_network(&self, wanted: &EngineNetwork) -> Result<(), EngineError> {
         self.network_client().await?.create_network(wanted).await
     }
 
-    async fn remove_network(&self, id: &str) -> Result<(), NetworkError> {
+    async fn remove_network(&self, id: &str) -> Result<(), EngineError> {
         self.network_client().await?.remove_network(id).await
     }
 }

@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bollard::Docker;
-use bollard::errors::Error;
 use bollard::query_parameters::{ListContainersOptions, RemoveContainerOptions};
 
-use super::LABEL_PLATFORM;
+use super::docker_errors::{refused, within};
 use super::docker_networks::DockerNetworks;
 use super::networks::{EngineNetwork, NetworkEngine};
+use super::{EngineError, LABEL_PLATFORM};
 
 /// Longest time for one call: a container that is killed may have much to write.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -28,21 +28,20 @@ impl Leftovers {
     ///
     /// # Errors
     /// One sentence: the engine does not answer, or what it said.
-    pub async fn find(socket: &str) -> Result<Self, String> {
+    pub async fn find(socket: &str) -> Result<Self, EngineError> {
         let socket = socket.strip_prefix("unix://").unwrap_or(socket);
         let docker = Docker::connect_with_unix(socket, DEADLINE.as_secs(), bollard::API_DEFAULT_VERSION);
-        let docker = docker.map_err(|error| error.to_string())?;
-        let docker = within(docker.negotiate_version()).await?;
+        let docker = docker.map_err(refused)?;
+        let docker = within(DEADLINE, docker.negotiate_version()).await?;
         let filters = HashMap::from([("label".to_owned(), vec![LABEL_PLATFORM.to_owned()])]);
         let options = ListContainersOptions { all: true, filters: Some(filters), ..Default::default() };
-        let listed = within(docker.list_containers(Some(options))).await?;
+        let listed = within(DEADLINE, docker.list_containers(Some(options))).await?;
         let named = listed.into_iter().filter_map(|container| {
             let name = container.names.unwrap_or_default().into_iter().next().unwrap_or_default();
             Some((container.id?, name.trim_start_matches('/').to_owned()))
         });
         let containers = named.collect();
-        let networks = DockerNetworks::new(docker.clone()).networks().await;
-        let mut networks = networks.map_err(|error| error.to_string())?;
+        let mut networks = DockerNetworks::new(docker.clone()).networks().await?;
         networks.retain(|network| network.platform().is_some());
         Ok(Self { docker, containers, networks })
     }
@@ -51,23 +50,16 @@ impl Leftovers {
     ///
     /// # Errors
     /// What the engine said.
-    pub async fn remove_container(&self, id: &str) -> Result<(), String> {
+    pub async fn remove_container(&self, id: &str) -> Result<(), EngineError> {
         let options = RemoveContainerOptions { force: true, v: true, ..Default::default() };
-        within(self.docker.remove_container(id, Some(options))).await
+        within(DEADLINE, self.docker.remove_container(id, Some(options))).await
     }
 
     /// Removes a network.
     ///
     /// # Errors
     /// What the engine said, for example that somebody else uses it.
-    pub async fn remove_network(&self, id: &str) -> Result<(), String> {
-        within(self.docker.remove_network(id)).await
-    }
-}
-
-async fn within<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
-    match tokio::time::timeout(DEADLINE, call).await {
-        Ok(result) => result.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no response within {} s", DEADLINE.as_secs())),
+    pub async fn remove_network(&self, id: &str) -> Result<(), EngineError> {
+        within(DEADLINE, self.docker.remove_network(id)).await
     }
 }

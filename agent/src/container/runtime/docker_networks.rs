@@ -1,13 +1,13 @@
 //! Networks of the Docker Engine over its API. Translates and waits no longer than its deadline; decides nothing.
 
-use std::future::Future;
 use std::time::Duration;
 
 use bollard::Docker;
-use bollard::errors::Error;
 use bollard::models::{Ipam, IpamConfig, Network, NetworkCreateRequest};
 
-use super::networks::{EngineError, EngineNetwork, NetworkEngine};
+use super::EngineError;
+use super::docker_errors::within;
+use super::networks::{EngineNetwork, NetworkEngine};
 
 /// Longest time for a list. The packet filter waits for it, and has to be back within 10 s of a flush, also where the engine
 /// hangs.
@@ -55,17 +55,6 @@ impl NetworkEngine for DockerNetworks {
 
     async fn remove_network(&self, id: &str) -> Result<(), EngineError> {
         within(CHANGE, self.docker.remove_network(id)).await
-    }
-}
-
-async fn within<T>(
-    deadline: Duration,
-    call: impl Future<Output = Result<T, Error>>,
-) -> Result<T, EngineError> {
-    match tokio::time::timeout(deadline, call).await {
-        Ok(Ok(value)) => Ok(value),
-        Ok(Err(error)) => Err(EngineError(error.to_string())),
-        Err(_) => Err(EngineError(format!("Docker did not respond within {} s", deadline.as_secs()))),
     }
 }
 

@@ -7,15 +7,10 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use muster_model::ids::Name;
 
-use super::LABEL_PLATFORM;
+use super::{EngineError, LABEL_PLATFORM};
 
 /// The driver option that names the bridge.
 pub(crate) const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
-
-/// Why the engine did not do it.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct EngineError(pub String);
 
 /// A network as the engine has it, or should have it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -101,7 +101,7 @@ pub async fn run(args: &UninstallArgs, state: &Path) -> anyhow::Result<()> {
     // An agent that runs would put everything back.
     let held = lock(state)?;
     refuse_members(membership(state).await, args)?;
-    let engine = Leftovers::find(&args.docker).await.map_err(anyhow::Error::msg);
+    let engine = Leftovers::find(&args.docker).await;
     let engine =
         engine.context("Docker must be running so that Muster's containers and networks can be removed")?;
     let things = inventory(&engine, args, state).await?;
@@ -245,8 +245,8 @@ fn is_mounted(path: &Path) -> bool {
 
 async fn remove(engine: &Leftovers, thing: &Thing) -> anyhow::Result<()> {
     match thing {
-        Thing::Container { id, .. } => engine.remove_container(id).await.map_err(anyhow::Error::msg)?,
-        Thing::Network { id, .. } => engine.remove_network(id).await.map_err(anyhow::Error::msg)?,
+        Thing::Container { id, .. } => engine.remove_container(id).await?,
+        Thing::Network { id, .. } => engine.remove_network(id).await?,
         Thing::Table { family, name } => {
             command("nft", &["delete", "table", family, name], "").await.map(drop)?;
         }
