@@ -75,28 +75,3 @@ build_as_shipped() {
   find "$CARGO_TARGET_DIR/release" -maxdepth 1 -type f -executable -exec cp -lt "$MUSTER_BIN_DIR" {} +
   cp -lf "$CARGO_TARGET_DIR"/dist/muster{,-agent,-coordinator} "$MUSTER_BIN_DIR"
 }
-
-# build_commit REVISION: puts that commit's binaries into the cache, and prints their directory.
-build_commit() {
-  local commit directory source=$CARGO_TARGET_DIR/earlier
-  commit=$(git -C "$CLONE" rev-parse --quiet --verify "$1^{commit}") ||
-    { say "no commit '$1' in this clone: fetch the whole history" >&2; return 1; }
-  directory=$MUSTER_CACHE/programs/$commit
-  say "$directory"
-  [ ! -d "$directory" ] || return 0
-  say "building the binaries of ${commit:0:12}" >&2
-  rm -rf "$source" "$directory.part"
-  mkdir -p "$source" "$directory.part"
-  # With the files' own times, cargo would take the output of another commit as up to date.
-  git -C "$CLONE" archive "$commit" | tar -xm -C "$source"
-  (cd "$source" && CARGO_TARGET_DIR=$source-target MUSTER_COMMIT=${commit:0:7} \
-    cargo build --release --quiet -p muster-cli -p muster-agent -p muster-coordinator --bins) || return
-  cp "$source-target"/release/muster{,-agent,-coordinator} "$directory.part/" && mv "$directory.part" "$directory" && rm -rf "$source"
-}
-
-# The binaries that scenarios upgrade from and downgrade to: each release, and an earlier commit with this state format.
-build_earlier() {
-  export MUSTER_EARLIER_BIN_DIR MUSTER_SAME_FORMAT_BIN_DIR
-  MUSTER_EARLIER_BIN_DIR=$(build_commit "${MUSTER_EARLIER:-f1f638d}") && build_commit 51859dac >/dev/null && build_commit 44647d55 >/dev/null &&
-    MUSTER_SAME_FORMAT_BIN_DIR=$(build_commit "$(git -C "$CLONE" log -1 --format=%H -- coordinator/state/src/state/format.rs)")
-}

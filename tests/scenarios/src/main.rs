@@ -10,6 +10,7 @@ mod name_server;
 mod needles;
 mod peers;
 mod platform;
+mod releases;
 mod scenarios;
 mod settings;
 mod shape;
@@ -18,6 +19,7 @@ mod suite;
 mod witnesses;
 mod writer;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -35,12 +37,20 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Boot hosts and bring a platform up, or go on where an earlier call was interrupted.
+    /// Boot hosts and bring a platform up, or resume an interrupted call.
     Up,
-    /// Remove the hosts and everything of theirs.
+    /// Remove the hosts and their data.
     Down,
     /// Run scenarios once each, and print the number that passed and failed.
     Run(suite::run::Options),
+    /// Add the results of runs to tests/scenarios/RESULTS.md.
+    Record {
+        /// Files that `run --junit` has written, oldest first.
+        files: Vec<PathBuf>,
+        /// Discard the results that are there.
+        #[arg(long)]
+        fresh: bool,
+    },
     /// List the scenarios.
     Items,
     /// Addresses from standard input that answer; for a container's network.
@@ -85,7 +95,7 @@ enum Command {
         /// How often.
         #[arg(long)]
         runs: Option<u32>,
-        /// Keep the hosts for a look, or for the next item.
+        /// Keep the hosts for inspection, or for the next scenario.
         #[arg(long)]
         keep: bool,
     },
@@ -107,6 +117,7 @@ fn execute(command: Command) -> Result<bool> {
         Command::Up => Platform::from_env()?.up().map(|()| true),
         Command::Down => Platform::from_env()?.testbed.down(false, false).map(|()| true),
         Command::Run(options) => suite::run::run(&options),
+        Command::Record { files, fresh } => suite::results::record(&files, fresh).map(|()| true),
         Command::Items => {
             suite::show::items();
             Ok(true)

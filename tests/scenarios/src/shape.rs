@@ -1,4 +1,4 @@
-//! How a run leaves the platform: what must always fit together, and what must be as the run found it.
+//! Checks after each scenario that the hosts agree with the status, and that the platform is as before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,117 +14,40 @@ use serde_json::Value;
 
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::suite::Scenario;
+use crate::suite::{Effect, Scenario};
 
-/// Items after which nothing else can be shown on the same platform, and why.
-const ENDS_THE_PLATFORM: &[(&str, &str)] = &[
-    ("down", "nothing of it is left"),
-    ("all-engines-host-loss", "its services stay"),
-    ("power-cuts", "its services stay, and their repository is gone"),
-    ("real-kernel", "its services stay, and their repository is gone"),
-    ("entry-ipv6", "its hosts keep their IPv6 addresses"),
-    ("sso-issuer", "its services stay"),
-    ("direct-path", "its services stay"),
-    ("hung-app", "its services stay"),
-    ("deploy-small-disk", "its Docker has a small disk without the test images"),
-    ("partial-failure-drills", "its services stay"),
-    ("hung-s3-server", "its services stay"),
-    ("impaired-host", "its services stay"),
-    ("busy-hosts", "its services stay"),
-    ("monitoring", "its services stay, and Prometheus remembers the alerts"),
-    ("backup-recover", "it has one host, and its repository is gone"),
-    ("console", "its services stay, and their repository is gone"),
-    ("backup-postgres", "its services stay, and their repository is gone"),
-    ("backup-interrupted", "its services stay, and their repository is gone"),
-    ("repair-or-wait", "its ACME server and its repository are gone"),
-    ("backup-redis", "its services stay, and their repository is gone"),
-    ("backup-s3", "its services stay, and their repository is gone"),
-    ("backup-lineages", "its services stay, and their repository is gone"),
-    ("backup-volumes", "its services stay, and their repository is gone"),
-    ("redis-workloads", "its services stay"),
-    ("logical-replication", "its services stay"),
-    ("pooled-switchover", "its services stay"),
-    ("proxy-sessions-redis-postgres", "its services stay"),
-    ("proxy-sessions-mariadb-s3", "its services stay"),
-    ("backup-upgrade-postgres", "its repository is gone"),
-    ("backup-upgrade-mariadb", "its repository is gone"),
-    ("backup-upgrade-preview", "its repository is gone"),
-    ("backup-upgrade-redis", "its repository is gone"),
-    ("s3-owner", "its services stay"),
-    ("backup-mariadb", "its services stay"),
-    ("pgbench-load", "its services stay"),
-    ("sysbench-load", "its services stay"),
-    ("profile-standard", "it has one host"),
-    ("profile-ha", "its services stay"),
-    ("postgres-hosts-lost", "it is taken down"),
-    ("mariadb-hosts-lost", "it is taken down"),
-    ("fence-old-agent", "its hosts run different versions"),
-    ("upgrade-ssh", "it runs this version"),
-    ("upgrade-release", "a host has failed, and its repository is gone"),
-    ("upgrade-updates", "its repository is gone"),
-    ("tutorial-doctor", "its ACME server and its repository are gone"),
-    ("tour", "its ACME server is gone"),
-    ("tutorial-deploys", "its ACME server is gone"),
-    ("tutorial", "its ACME server and its repository are gone"),
-    ("upgrade-paused", "it runs this version"),
-    ("rebuild-without", "a host is lost for good, and one coordinator is left"),
-    ("host-remove", "the keys of a host are revoked"),
-    ("snapshot-restore", "the time of its log is a day ahead of every clock"),
-];
-
-/// Items that end otherwise than they began, and why. Those that make what others rely on need no line.
-const ENDS_OTHERWISE: &[(&str, &str)] = &[
-    ("nats", "its services stay"),
-    ("nats-replace", "its services stay"),
-    ("scheduled-drill", "its database stays"),
-    ("image-push", "its application stays"),
-    ("image-gc", "its application stays"),
-    ("agent-memory", "its application stays"),
-    ("upgrade", "another version may bring other services along"),
-    ("downgrade", "another version may bring other services along"),
-];
-
-/// Time for what a run set going to come to its end: hosts that return, members that leave.
+/// The time for hosts to return and for retired members to be removed.
 const SETTLES: Duration = Duration::from_secs(180);
 const DOCKER: Duration = Duration::from_secs(30);
 /// Where an agent keeps data, one directory for each member.
 const DATA: &str = "/var/lib/muster/agent/members";
-/// What an engine is asked about each container of ours.
+/// The format of `docker ps`.
 const FIELDS: &str = r#"{{.Label "muster.member"}}|{{.Names}}|{{.Status}}|{{.Label "muster.task"}}"#;
-/// Of a member that its host still has to give up.
+/// The state of a member that its host has yet to remove.
 const LEAVES: &str = "retiring";
 
-fn is_in(list: &[(&str, &str)], item: &Scenario) -> bool {
-    list.iter().any(|(name, _)| *name == item.name)
-}
-
-/// Whoever comes after it needs another platform.
-pub fn ends_the_platform(item: &Scenario) -> bool {
-    is_in(ENDS_THE_PLATFORM, item)
-}
-
-/// Does an item once, and judges how it leaves the platform.
+/// Runs a scenario once, and checks the state in which it leaves the platform.
 ///
 /// # Errors
-/// The item's own; or something is left over, doubled or missing, or not as the item found it.
-pub fn judged(platform: &Platform, item: &Scenario) -> Result<Value> {
-    let other = item.begins() || ends_the_platform(item) || is_in(ENDS_OTHERWISE, item);
-    let before = (!other).then(|| Shape::settled(platform, None).context("before the run")).transpose()?;
-    let samples = (item.act)(platform)?;
-    // Some take the platform down at their end.
-    if before.is_some() || !platform.hosts()?.is_empty() {
-        Shape::settled(platform, before.as_ref()).context("ended otherwise than it began")?;
+/// The scenario failed, something is left over, duplicated or missing, or the platform has changed against its [`Effect`].
+pub fn run_checked(platform: &Platform, scenario: &Scenario) -> Result<Value> {
+    let restores = scenario.effect == Effect::Restores;
+    let before = restores.then(|| Shape::settled(platform, None).context("before the run")).transpose()?;
+    let samples = (scenario.act)(platform)?;
+    // Some scenarios remove their hosts.
+    if restores || !platform.hosts()?.is_empty() {
+        Shape::settled(platform, before.as_ref()).context("after the run")?;
     }
     Ok(samples)
 }
 
-/// The platform by its status, and by what the hosts' own engines have.
+/// The platform according to its status, and according to each host's Docker.
 #[derive(Debug)]
 pub struct Shape {
-    /// What operators know by a name: hosts, services, questions.
+    /// Hosts, services, coordinators and operations that need an operator, by name.
     parts: BTreeMap<String, Part>,
     members: BTreeMap<MemberId, Member>,
-    /// Of each host that is on.
+    /// By host, for those that are running.
     engines: BTreeMap<String, Engine>,
 }
 
@@ -132,11 +55,11 @@ pub struct Shape {
 struct Part {
     /// Its kind and size.
     made: String,
-    /// What is not well; absent = nothing.
+    /// Why it is unhealthy, if it is.
     wrong: Option<String>,
 }
 
-/// As the status has it.
+/// A member according to the status.
 #[derive(Debug)]
 struct Member {
     slot: String,
@@ -161,13 +84,13 @@ struct Container {
 }
 
 impl Shape {
-    /// Waits until nothing is otherwise than before, and then until everything fits together.
+    /// Waits until the status is as before, and then until the hosts agree with it.
     fn settled(platform: &Platform, before: Option<&Self>) -> Result<Self> {
         wait("a platform at rest", SETTLES, || {
             let status = platform.status()?;
             let mut now = Self::of(&status);
             let mut wrong = before.map_or_else(Vec::new, |before| Self::difference(before, &now));
-            // While something is on its way, the hosts are busy enough.
+            // Avoids adding load to hosts that are still recovering.
             if wrong.is_empty() {
                 now.engines = engines(platform, &status)?;
                 wrong = now.contradictions();
@@ -218,8 +141,7 @@ impl Shape {
         changed.chain(new).collect()
     }
 
-    /// Where engines and status do not agree: something is of no member there, a member has not exactly one
-    /// container, or it does not leave.
+    /// Containers and data without a member, members without exactly one container, and members that are still retiring.
     pub fn contradictions(&self) -> Vec<String> {
         let mut found = Vec::new();
         for (host, engine) in &self.engines {
@@ -242,15 +164,14 @@ impl Shape {
     }
 }
 
-/// Hosts whose agent was ever there: some items only try whether a name may join.
+/// Hosts whose agent has ever connected. Some scenarios only register a name.
 pub fn connected(status: &PlatformView) -> impl Iterator<Item = &HostView> {
     status.hosts.iter().filter(|host| !host.run.is_empty())
 }
 
-/// What the engines of the hosts have that are on.
 fn engines(platform: &Platform, status: &PlatformView) -> Result<BTreeMap<String, Engine>> {
     let mut engines = BTreeMap::new();
-    // A host at rest has stopped containers on purpose.
+    // A host in maintenance has stopped containers on purpose.
     for row in connected(status).filter(|row| !row.rests) {
         let host = platform.testbed.host(row.name.as_str())?;
         if host.is_running() {
@@ -271,7 +192,7 @@ impl Part {
         let members = service.members.iter().filter(|member| member.state != LEAVES).count();
         let health = &service.health;
         let how = || format!("{}: {}", health.word, reason::join(&health.reasons));
-        // One that is being removed may be healthy: only a reason tells.
+        // A service that is being removed can be healthy, but has a reason.
         let well = health.word == HealthWord::Healthy && health.reasons.is_empty();
         Self { made: format!("{} with {members} members", service.kind), wrong: (!well).then(how) }
     }
@@ -296,7 +217,7 @@ impl Engine {
 }
 
 impl Container {
-    /// One line of [`FIELDS`]. Absent = of a task that has ended: the next one takes it away.
+    /// Parses one line of [`FIELDS`]. Ignores the container of a finished task, which the next task removes.
     fn read(line: &str) -> Result<Option<Self>> {
         let fields: Vec<&str> = line.split('|').collect();
         let [member, name, status, task] = fields.as_slice() else { bail!("docker ps said {line}") };
@@ -418,13 +339,5 @@ mod tests {
         assert_eq!(runs("7|muster-db-1-m7|Exited (0) 2 minutes ago|"), Some(false));
         assert_eq!(runs("7|muster-db-1-m7-task|Up 3 seconds|12"), Some(true));
         assert_eq!(runs("7|muster-db-1-m7-task|Exited (1) 2 minutes ago|12"), None);
-    }
-
-    #[test]
-    fn every_item_that_ends_otherwise_is_one() {
-        for (name, _) in ENDS_THE_PLATFORM.iter().chain(ENDS_OTHERWISE) {
-            let known = crate::suite::all().any(|s| s.name == *name);
-            assert!(known, "{name}");
-        }
     }
 }

@@ -12,7 +12,7 @@ use super::network::audiences::container;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 /// What they rely on.
 ///
@@ -27,22 +27,21 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "nats",
         what: "NATS: forms, survives the kill of a server, restarts one by one, refuses strangers",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["nats"],
         runs: 3,
-        medians: &[],
+        effect: Effect::Changes,
         act: nats,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "nats-replace",
         what: "a server's host is permanently lost: it is replaced by command, the others forget it, streams have three copies again",
-        tier: Tier::Full,
         hosts: 4,
         images: &["nats"],
         runs: 3,
-        medians: &[],
+        effect: Effect::Changes,
         act: nats_replace,
+        ..Scenario::DEFAULT
     },
 ];
 

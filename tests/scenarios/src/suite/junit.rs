@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+
+use super::outcome::Outcome;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename = "testsuite")]
@@ -18,19 +19,23 @@ pub struct Report {
     #[serde(rename = "@failures")]
     failures: usize,
     #[serde(rename = "testcase", default)]
-    cases: Vec<Case>,
+    pub cases: Vec<Case>,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Case {
+#[derive(Default, Serialize, Deserialize)]
+pub struct Case {
     #[serde(rename = "@name")]
-    name: String,
+    pub name: String,
+    #[serde(rename = "@commit", default)]
+    pub commit: String,
     #[serde(rename = "@time")]
-    seconds: f64,
+    pub seconds: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    failure: Option<String>,
+    pub failure: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<String>,
     #[serde(rename = "system-out", skip_serializing_if = "Option::is_none")]
-    samples: Option<String>,
+    pub samples: Option<String>,
 }
 
 impl Report {
@@ -49,19 +54,20 @@ impl Report {
     }
 
     pub fn has_passed(&self, name: &str) -> bool {
-        self.cases.iter().any(|case| case.name == name && case.failure.is_none())
+        self.cases.iter().any(|case| case.name == name && case.samples.is_some())
     }
 
     /// Replaces an earlier result of the same scenario.
-    pub fn record(&mut self, name: &str, duration: Duration, result: &Result<Value>) {
+    pub fn record(&mut self, name: &str, duration: Duration, outcome: &Outcome) {
         // XML cannot represent most control characters.
-        let text = |error| format!("{error:#}").replace(|c: char| c.is_control() && c != '\n', " ");
+        let text = |text: &str| Some(text.replace(|c: char| c.is_control() && c != '\n', " "));
+        let commit = std::env::var("MUSTER_COMMIT").unwrap_or_default();
+        let case = Case { name: name.to_owned(), commit, seconds: duration.as_secs_f64(), ..Case::default() };
         self.cases.retain(|case| case.name != name);
-        self.cases.push(Case {
-            name: name.to_owned(),
-            seconds: duration.as_secs_f64(),
-            failure: result.as_ref().err().map(text),
-            samples: result.as_ref().ok().map(Value::to_string),
+        self.cases.push(match outcome {
+            Outcome::Passed(samples) => Case { samples: Some(samples.to_string()), ..case },
+            Outcome::Failed(error) => Case { failure: text(error), ..case },
+            Outcome::Skipped(reason) => Case { skipped: text(reason), ..case },
         });
         "scenarios".clone_into(&mut self.name);
         self.tests = self.cases.len();
@@ -71,7 +77,6 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
-    use anyhow::anyhow;
     use serde_json::json;
 
     use super::*;
@@ -81,7 +86,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (path, mut report) = (directory.path().join("results.xml"), Report::default());
         for (name, passed) in [("repaired", false), ("broken", true), ("repaired", true), ("broken", false)] {
-            let result = if passed { Ok(json!({ "a": "<" })) } else { Err(anyhow!("\x1b[1m</failure> &")) };
+            let result = if passed { Outcome::Passed(json!({ "a": "<" })) } else { Outcome::Failed("\x1b[1m</failure> &".into()) };
             report.record(name, Duration::from_secs(1), &result);
         }
         report.write(&path).unwrap();

@@ -2,15 +2,18 @@
 
 mod junit;
 mod logs;
+mod outcome;
+pub mod results;
 pub mod run;
 mod selection;
 pub mod show;
 mod tables;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use muster_testbed::Testbed;
 use serde_json::Value;
 
+pub use self::outcome::Skipped;
 pub use self::tables::all;
 use crate::platform::Platform;
 
@@ -23,6 +26,29 @@ pub enum Tier {
     Full,
     /// Only in `tests/vm/run`: one of its hosts is a virtual machine.
     Vm,
+}
+
+impl Tier {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Commit => "commit",
+            Self::Full => "full",
+            Self::Vm => "vm",
+        }
+    }
+}
+
+/// What a scenario does to its platform.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    /// It starts without one, and leaves a new one.
+    Creates,
+    /// It leaves the same hosts, coordinators and services as it found, which is checked.
+    Restores,
+    /// It leaves changes that do not disturb the next scenario.
+    Changes,
+    /// The next scenario needs a new platform, for example because a host or the backup repository is gone.
+    Spends,
 }
 
 /// A test on a platform of emulated hosts.
@@ -39,15 +65,27 @@ pub struct Scenario {
     pub runs: u32,
     /// Targets for the medians of its samples. Only `tests/show` checks them, because CI machines are shared.
     pub medians: &'static [(&'static str, f64)],
+    pub effect: Effect,
+    /// Why a small machine or an outside package can make it fail. It still runs, and a failure counts as a skip.
+    pub known_failure: Option<&'static str>,
     /// Runs it once, and returns what the clients measured.
     pub act: fn(&Platform) -> Result<Value>,
 }
 
 impl Scenario {
-    /// Whether it creates its platform.
-    pub fn begins(&self) -> bool {
-        self.name == "up" || self.name.ends_with("-create")
-    }
+    /// The base of each declaration, which sets at least `name`, `what` and `act`.
+    pub const DEFAULT: Self = Self {
+        name: "",
+        what: "",
+        tier: Tier::Full,
+        hosts: 3,
+        images: &[],
+        runs: 1,
+        medians: &[],
+        effect: Effect::Restores,
+        known_failure: None,
+        act: |_| bail!("the scenario declares no `act`"),
+    };
 
     fn platform(&self) -> Result<Platform> {
         let mut platform = Platform::from_env()?;
@@ -69,6 +107,6 @@ struct Table {
 
 impl Table {
     fn prepare_for(&self, platform: &Platform, scenario: &Scenario) -> Result<()> {
-        if scenario.begins() { platform.testbed.down(false, false) } else { (self.prepare)(platform) }
+        if scenario.effect == Effect::Creates { platform.testbed.down(false, false) } else { (self.prepare)(platform) }
     }
 }

@@ -9,9 +9,10 @@ use serde_json::Value;
 use super::junit::Report;
 use super::selection::Selection;
 use super::tables::TABLES;
-use super::{Scenario, Table};
+use super::outcome::Outcome;
+use super::{Effect, Scenario, Table};
 use crate::platform::Platform;
-use crate::shape::{ends_the_platform, judged};
+use crate::shape::run_checked;
 
 /// What to run, and where to report it.
 #[derive(Debug, clap::Args)]
@@ -36,10 +37,10 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<bool> {
     let earlier = options.junit.as_deref().filter(|path| options.resume && path.exists());
     let mut report = earlier.map(Report::read).transpose()?.unwrap_or_default();
-    let (skipped, names): (Vec<_>, Vec<_>) =
+    let (resumed, names): (Vec<_>, Vec<_>) =
         options.selection.names()?.into_iter().partition(|name| report.has_passed(name));
     println!("selected: {}", names.join(" "));
-    let mut failed = Vec::new();
+    let (mut passed, mut failed, mut skipped) = (0, Vec::new(), resumed.len());
     for table in TABLES {
         let selected = table.scenarios.iter().filter(|scenario| names.contains(&scenario.name));
         crate::image_sets::select(selected.clone());
@@ -53,11 +54,19 @@ pub fn run(options: &Options) -> Result<bool> {
             let start = Instant::now();
             let result = attempt(&platform, table, scenario);
             reusable =
-                (result.is_ok() && !ends_the_platform(scenario)).then_some((scenario.hosts, scenario.tier));
-            failed.extend(result.is_err().then_some(scenario.name));
-            report.record(scenario.name, start.elapsed(), &result);
+                (result.is_ok() && scenario.effect != Effect::Spends).then_some((scenario.hosts, scenario.tier));
+            let outcome = Outcome::of(scenario, result);
+            match &outcome {
+                Outcome::Passed(_) => passed += 1,
+                Outcome::Failed(_) => failed.push(scenario.name),
+                Outcome::Skipped(reason) => {
+                    println!("skipped: {}: {reason}", scenario.name);
+                    skipped += 1;
+                }
+            }
+            report.record(scenario.name, start.elapsed(), &outcome);
             options.junit.iter().try_for_each(|path| report.write(path))?;
-            if let (Err(_), Some(path)) = (&result, &options.junit) {
+            if let (Outcome::Failed(_), Some(path)) = (&outcome, &options.junit) {
                 let directory = path.with_file_name("failed").join(scenario.name);
                 match super::logs::save(&platform, &directory) {
                     Ok(()) => println!("--- logs: {}", directory.display()),
@@ -72,7 +81,7 @@ pub fn run(options: &Options) -> Result<bool> {
     if !failed.is_empty() {
         println!("failed: {}", failed.join(", "));
     }
-    println!("{} passed, {} failed, {} skipped", names.len() - failed.len(), failed.len(), skipped.len());
+    println!("{passed} passed, {} failed, {skipped} skipped", failed.len());
     Ok(failed.is_empty())
 }
 
@@ -80,7 +89,7 @@ pub fn run(options: &Options) -> Result<bool> {
 pub(super) fn attempt(platform: &Platform, table: &Table, scenario: &Scenario) -> Result<Value> {
     println!("== {}: {}", scenario.name, scenario.what);
     let start = Instant::now();
-    let result = table.prepare_for(platform, scenario).and_then(|()| judged(platform, scenario));
+    let result = table.prepare_for(platform, scenario).and_then(|()| run_checked(platform, scenario));
     match &result {
         Ok(samples) => println!("   PASSED in {:.1} s {samples}", start.elapsed().as_secs_f64()),
         Err(error) => {

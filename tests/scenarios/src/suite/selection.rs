@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 
+use super::results::Results;
 use super::{Scenario, Tier, all};
 
 /// Which scenarios to run. Without any option: the commit tier.
@@ -13,6 +14,9 @@ pub struct Selection {
     /// The commit tier and the full tier.
     #[arg(long)]
     all: bool,
+    /// Leave out the scenarios that have passed according to tests/scenarios/RESULTS.md.
+    #[arg(long)]
+    remaining: bool,
     /// Only part K of N, counted from 1.
     #[arg(long, value_name = "K/N", value_parser = parse_shard)]
     shard: Option<(usize, usize)>,
@@ -41,7 +45,9 @@ impl Selection {
         let names: Vec<_> = all().filter(is_wanted).map(|one| one.name).collect();
         // Neighbours share a platform, so a shard is a contiguous range.
         let (part, parts) = self.shard.unwrap_or((1, 1));
-        Ok(names[names.len() * (part - 1) / parts..names.len() * part / parts].to_vec())
+        let shard = &names[names.len() * (part - 1) / parts..names.len() * part / parts];
+        let results = if self.remaining { Results::read()? } else { Results::default() };
+        Ok(shard.iter().copied().filter(|name| !results.has_passed(name)).collect())
     }
 }
 
@@ -54,16 +60,16 @@ mod tests {
     #[test]
     fn the_shards_together_run_every_scenario_once() {
         let shard =
-            |part| Selection { all: true, shard: Some((part, 7)), names: Vec::new() }.names().unwrap();
+            |part| Selection { all: true, shard: Some((part, 7)), ..Selection::default() }.names().unwrap();
         let names: Vec<_> = (1..=7).flat_map(shard).collect();
         assert_eq!(names, all().filter(|one| one.tier != Tier::Vm).map(|one| one.name).collect::<Vec<_>>());
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len(), "a name is used twice");
     }
 
     #[test]
-    fn the_commit_tier_has_a_host_loss_a_restore_an_update_and_the_gateway() {
+    fn the_commit_tier_covers_the_main_guarantees() {
         let names = Selection::default().names().unwrap();
-        for name in ["all-engines-host-loss", "backup-postgres", "rolling-update", "gateway"] {
+        for name in ["all-engines-host-loss", "backup-postgres", "rolling-update", "gateway", "upgrade", "identity"] {
             assert!(names.contains(&name), "{name}");
         }
         assert!(!names.contains(&"all-engines-noisy"));

@@ -5,12 +5,12 @@ use serde_json::Value;
 
 use super::run::attempt;
 use super::tables::{TABLES, all};
-use crate::shape::ends_the_platform;
+use super::Effect;
 
 /// Lists the scenarios.
 pub fn items() {
     for one in all() {
-        let tier = format!("{:?}", one.tier).to_lowercase();
+        let tier = one.tier.name();
         println!("{:<30} {tier:<6} {} ({} hosts, {} runs)", one.name, one.what, one.hosts, one.runs);
     }
 }
@@ -29,7 +29,7 @@ pub fn show(name: &str, runs: Option<u32>, keep: bool) -> Result<bool> {
     let mut samples = Vec::new();
     for run in 1..=runs {
         let result = attempt(&platform, table, scenario);
-        if run < runs && (result.is_err() || ends_the_platform(scenario)) {
+        if run < runs && (result.is_err() || scenario.effect == Effect::Spends) {
             platform.testbed.down(false, false)?;
         }
         samples.extend(result);

@@ -14,28 +14,24 @@ use crate::platform::{Platform, exec};
 use crate::scenarios::mariadb::cluster as mariadb;
 use crate::scenarios::network::audiences::container;
 use crate::scenarios::redis::cluster as redis;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const TAKEOVER: Scenario = Scenario {
     name: "redis-takeover",
     what: "a master's host lost for good while its replica starts anew: nobody is elected, an operator's word makes that one master",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::REDIS,
     runs: 3,
-    medians: &[],
     act: takeover,
+    ..Scenario::DEFAULT
 };
 
 pub const COLD_START: Scenario = Scenario {
     name: "mariadb-cold-start-volume-lost",
     what: "all members stopped and one's data gone: begun without it on an operator's word only, and made anew by `service replace`",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::MARIADB,
     runs: 3,
-    medians: &[],
     act: cold_start,
+    ..Scenario::DEFAULT
 };
 
 const DOCKER: Duration = Duration::from_secs(120);

@@ -10,17 +10,16 @@ use serde_json::{Value, json};
 
 use super::platform::{IMAGES, end, wait_whole, writers};
 use crate::platform::Platform;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const DRAIN: Scenario = Scenario {
     name: "all-engines-drain",
     what: "the host with most members is emptied under writes to every engine: nothing lost, what stays says why",
-    tier: Tier::Full,
     hosts: 4,
     images: IMAGES,
     runs: 3,
-    medians: &[],
     act: drain,
+    ..Scenario::DEFAULT
 };
 
 const BEFORE: Duration = Duration::from_secs(5);

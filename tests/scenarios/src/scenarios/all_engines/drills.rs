@@ -12,7 +12,7 @@ use crate::platform::Platform;
 use crate::scenarios::postgres::drills;
 use crate::scenarios::redis::replicated;
 use crate::scenarios::s3::cluster;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 const WHOLE: Duration = Duration::from_secs(300);
 
@@ -28,45 +28,37 @@ const DRILLS: [(&str, &str, u64); 5] = [
 pub const MARIADB: Scenario = Scenario {
     name: "mariadb-drills",
     what: "all five drills against MariaDB, one after the other",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::MARIADB,
     runs: 3,
-    medians: &[],
     act: |platform| all(platform, platform.settings.mariadb.as_str()),
+    ..Scenario::DEFAULT
 };
 
 pub const REDIS: Scenario = Scenario {
     name: "redis-drills",
     what: "all five drills against a Redis cluster, one after the other",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::REDIS,
     runs: 3,
-    medians: &[],
     act: |platform| all(platform, platform.settings.cache_service.as_str()),
+    ..Scenario::DEFAULT
 };
 
 pub const REDIS_REPLICATED: Scenario = Scenario {
     name: "redis-replicated-drills",
     what: "all five drills against one Redis master and its replicas, one after the other",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::REDIS,
     runs: 3,
-    medians: &[],
     act: |platform| all(platform, &replicated::name(platform)),
+    ..Scenario::DEFAULT
 };
 
 pub const S3: Scenario = Scenario {
     name: "s3-drills",
     what: "all five drills against S3, one after the other",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::S3,
     runs: 3,
-    medians: &[],
     act: |platform| all(platform, cluster::name(platform)),
+    ..Scenario::DEFAULT
 };
 
 fn all(platform: &Platform, service: &str) -> Result<Value> {

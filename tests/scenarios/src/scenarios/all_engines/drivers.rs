@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 const fn scenario(
     name: &'static str,
@@ -20,7 +20,7 @@ const fn scenario(
     act: fn(&Platform) -> Result<Value>,
 ) -> Scenario {
     let what = "real drivers in an app, with a claimed user, write through the loss of the host with the primary and a proxy";
-    Scenario { name, what, runs: 1, tier: Tier::Full, hosts: 3, images, medians: &[], act }
+    Scenario { name, what, images, act, ..Scenario::DEFAULT }
 }
 
 pub const SCENARIOS: &[Scenario] = &[

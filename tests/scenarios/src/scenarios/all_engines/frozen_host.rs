@@ -15,18 +15,16 @@ use crate::platform::Platform;
 use crate::scenarios::hosts::partial_faults::wait_well;
 use crate::scenarios::hosts::whatif::{may_lose, predicted};
 use crate::scenarios::network::dead_host::went_down;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::Writer;
 
 pub const PAUSED: Scenario = Scenario {
     name: "all-engines-paused",
     what: "the host of Galera's writer, a Redis master and an S3 server stands still for 30 s under writes to every engine: all go on without it and after it, only Redis may lose its last writes",
-    tier: Tier::Full,
-    hosts: 3,
     images: IMAGES,
     runs: 5,
-    medians: &[],
     act: paused,
+    ..Scenario::DEFAULT
 };
 
 /// Writes before the fault: several times what an engine may lose by it.

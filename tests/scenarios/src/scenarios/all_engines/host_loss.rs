@@ -10,20 +10,20 @@ use crate::clock::{now_ms, step, wait};
 use crate::platform::Platform;
 use crate::scenarios::postgres::bulk_load;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "all-engines-host-loss",
     what: "the primaries' host loses power during a bulk load and writes to every engine; all recover without it",
     tier: Tier::Commit,
-    hosts: 3,
     images: &["mariadb-11", "minio", "redis-8"],
     runs: 3,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
-pub(super) const SERVICES: &str = "  db: { kind: postgres }
+pub const SERVICES: &str = "  db: { kind: postgres }
   rows: { kind: mariadb }
   keys: { kind: redis }
   files: { kind: s3 }

@@ -12,17 +12,15 @@ use super::platform::{IMAGES, end, wait_whole, writers};
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const LOST: Scenario = Scenario {
     name: "all-engines-volume-lost",
     what: "a member's data directory gone, of each engine: refused, never started empty, made anew by `service replace`; nothing lost",
-    tier: Tier::Full,
-    hosts: 3,
     images: IMAGES,
     runs: 3,
-    medians: &[],
     act: volumes_lost,
+    ..Scenario::DEFAULT
 };
 
 const ENGINES: [&str; 4] = ["postgres", "mariadb", "redis", "s3"];

@@ -17,7 +17,7 @@ use crate::scenarios::network::audiences::container;
 use crate::scenarios::platform::refusal::{field_refused, refused};
 use crate::scenarios::redis::cluster as redis;
 use crate::scenarios::s3::cluster as s3;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 const DEADLINE: Duration = Duration::from_secs(300);
 
@@ -48,56 +48,48 @@ pub fn runs_version(platform: &Platform, service: &str, program: &str, series: &
 pub const MARIADB_REPLACE: Scenario = Scenario {
     name: "mariadb-replace",
     what: "the writer is replaced on another host by command, and keeps running until its replacement is ready",
-    tier: Tier::Full,
     hosts: 4,
     images: image_sets::MARIADB,
     runs: 3,
-    medians: &[],
     act: mariadb_replace,
+    ..Scenario::DEFAULT
 };
 
 pub const MARIADB_SCALE: Scenario = Scenario {
     name: "mariadb-scale",
     what: "three members become five and three again under load",
-    tier: Tier::Full,
     hosts: 5,
     images: image_sets::MARIADB,
     runs: 3,
-    medians: &[],
     act: mariadb_scale,
+    ..Scenario::DEFAULT
 };
 
 pub const REDIS_REPLACE: Scenario = Scenario {
     name: "redis-replace",
     what: "the primary of a shard is replaced on another host by command; the others forget the old one",
-    tier: Tier::Full,
     hosts: 4,
     images: image_sets::REDIS,
     runs: 3,
-    medians: &[],
     act: redis_replace,
+    ..Scenario::DEFAULT
 };
 
 pub const REDIS_KILL_ALL: Scenario = Scenario {
     name: "redis-kill-all",
     what: "all members of a cluster killed at once come back with their keys",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::REDIS,
     runs: 3,
-    medians: &[],
     act: redis_kill_all,
+    ..Scenario::DEFAULT
 };
 
 pub const S3_REFUSALS: Scenario = Scenario {
     name: "s3-refusals",
     what: "verbs that S3 cannot have are refused with the reason, and nothing changes",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::S3,
-    runs: 1,
-    medians: &[],
     act: s3_refusals,
+    ..Scenario::DEFAULT
 };
 
 fn mariadb_replace(platform: &Platform) -> Result<Value> {

@@ -15,17 +15,14 @@ use crate::platform::Platform;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::hosts::partial_faults::called_down;
 use crate::scenarios::postgres::fenced::fence_events;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const NOISY: Scenario = Scenario {
     name: "all-engines-noisy",
     what: "for an hour, 1 % of the packets between hosts are lost and round trips take 50 ± 50 ms: no host is declared down, no primary changes, no container restarts",
-    tier: Tier::Full,
-    hosts: 3,
     images: IMAGES,
-    runs: 1,
-    medians: &[],
     act: noisy,
+    ..Scenario::DEFAULT
 };
 
 const LINKS: BadLinks = BadLinks { delay_ms: 25, jitter_ms: 25, duplicate_percent: 0 };

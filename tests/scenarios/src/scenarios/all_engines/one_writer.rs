@@ -15,52 +15,44 @@ use crate::scenarios::hosts::faults::MISSED;
 use crate::scenarios::hosts::partial_faults::wait_well;
 use crate::scenarios::mariadb::cluster as mariadb;
 use crate::scenarios::redis::cluster as redis;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::witnesses::Witnesses;
 use crate::writer::{LAST_WRITES, WRITES_PER_SECOND, Writer, judge_losses_within};
 
 pub const MARIADB_PARTITION: Scenario = Scenario {
     name: "mariadb-partition",
     what: "the writer's host is cut off with a proxy and its client: it acknowledges nothing, never two writers, nothing is lost",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::MARIADB,
     runs: 5,
-    medians: &[],
     act: |platform| galera(platform, Away::CutOff),
+    ..Scenario::DEFAULT
 };
 
 pub const MARIADB_PAUSED: Scenario = Scenario {
     name: "mariadb-host-paused",
     what: "the writer's host stands still with a proxy and its client, and wakes up: never two writers, nothing is lost",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::MARIADB,
     runs: 5,
-    medians: &[],
     act: |platform| galera(platform, Away::Still),
+    ..Scenario::DEFAULT
 };
 
 pub const REDIS_PARTITION: Scenario = Scenario {
     name: "redis-partition",
     what: "a master's host is cut off with a client: it takes writes for one and a half `node_timeout` at most",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::REDIS,
     runs: 5,
-    medians: &[],
     act: |platform| shard(platform, Away::CutOff),
+    ..Scenario::DEFAULT
 };
 
 pub const REDIS_PAUSED: Scenario = Scenario {
     name: "redis-host-paused",
     what: "a master's host stands still with a client, and wakes up: it takes writes beside the new master for no longer than if it were cut off",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::REDIS,
     runs: 5,
-    medians: &[],
     act: |platform| shard(platform, Away::Still),
+    ..Scenario::DEFAULT
 };
 
 /// By then an engine goes on without a host, on a busy machine, too.

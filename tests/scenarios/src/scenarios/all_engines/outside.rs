@@ -13,17 +13,13 @@ use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::platform::refusal::refused;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const OUTSIDE: Scenario = Scenario {
     name: "outside-access",
     what: "a published port admits only listed addresses, over verified TLS; a tunnel carries many connections to an app",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
-    runs: 1,
-    medians: &[],
     act: outside,
+    ..Scenario::DEFAULT
 };
 
 const SERVICE: &str = "orders";

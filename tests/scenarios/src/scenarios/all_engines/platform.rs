@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::members::runs_version;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses_within};
 
 /// The images of [`spec`].
@@ -24,12 +24,11 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "all-engines",
         what: "the default version of every engine runs from one file on three hosts, under concurrent writes; memory is measured",
-        tier: Tier::Full,
-        hosts: 3,
         images: IMAGES,
         runs: 3,
         medians: &[("mib", 6_144.0)],
         act: all_engines,
+        ..Scenario::DEFAULT
     },
     crate::scenarios::hosts::whatif::WHAT_IF,
     super::unreachable_host::DARK,

@@ -22,13 +22,11 @@ use crate::scenarios::partial_failures::site::settle;
 use crate::scenarios::site::{SOON, fresh_standby, place_of, remove, shell};
 use crate::scenarios::waiting::cut_power;
 use crate::scenarios::waiting::site::{Site, WIKI};
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "power-cuts",
     what: "all hosts lose unsynced data in an image load, a deploy, a standby pass, an apply, and three times under writes to everything",
-    tier: Tier::Full,
-    hosts: 3,
     images: &[
         "mariadb-11",
         "minio",
@@ -40,9 +38,9 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
         "backup-redis-8",
         "backup-s3",
     ],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const EDGE: &str = "  edge: { kind: gateway, replicas: 3 }\n";

@@ -10,13 +10,11 @@ use serde_json::{Map, Value, json};
 use super::platform::{end, spec, wait_whole, writers};
 use crate::platform::Platform;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const UNDONE: Scenario = Scenario {
     name: "all-engines-rolls-back",
     what: "one apply gives every engine an image that never becomes healthy: each goes back by itself, nothing lost",
-    tier: Tier::Full,
-    hosts: 3,
     images: &[
         "mariadb-11",
         "mariadb-broken",
@@ -27,8 +25,8 @@ pub const UNDONE: Scenario = Scenario {
         "redis-broken",
     ],
     runs: 3,
-    medians: &[],
     act: rolls_back,
+    ..Scenario::DEFAULT
 };
 
 /// By kind: an image that works and one that does not.

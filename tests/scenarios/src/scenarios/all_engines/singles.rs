@@ -10,19 +10,17 @@ use serde_json::{Value, json};
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{Writer, connections_of, judge_losses};
 
 /// On a platform of their own.
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "singles",
     what: "MariaDB, Redis and S3 with one member each, under writes: killed, restarted, updated; nothing acknowledged is lost",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["mariadb-11", "mariadb-before", "minio", "minio-next", "redis-8", "redis-next"],
     runs: 3,
-    medians: &[],
     act: singles,
+    ..Scenario::DEFAULT
 }];
 
 const WHOLE: Duration = Duration::from_secs(240);

@@ -18,40 +18,36 @@ use crate::scenarios::control_plane::recovery::{Starts, all_starts};
 use crate::scenarios::hosts::faults::starts;
 use crate::scenarios::hosts::whatif::{may_lose, predicted};
 use crate::scenarios::network::dead_host::{Idle, RESET_MAX_MS, went_down};
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::Writer;
 
 pub const DARK: Scenario = Scenario {
     name: "all-engines-dark",
     what: "a host goes dark under writes to every engine: how long after *down* each is written to again",
-    tier: Tier::Full,
-    hosts: 3,
     images: IMAGES,
     runs: 3,
     medians: &[("s3_after_down_ms", 1_000.0)],
     act: dark,
+    ..Scenario::DEFAULT
 };
 
 pub const SILENT: Scenario = Scenario {
     name: "all-engines-silent-agent",
     what: "the agent is away for a minute on the host of PostgreSQL's leader and a Redis master: no role moves, nothing is reset or lost",
-    tier: Tier::Full,
-    hosts: 3,
     images: IMAGES,
     runs: 3,
-    medians: &[],
     act: silent,
+    ..Scenario::DEFAULT
 };
 
 pub const LATE: Scenario = Scenario {
     name: "all-engines-late-host",
     what: "a host returns after its members were replaced, with no coordinator there: its old members do no harm",
-    tier: Tier::Full,
     hosts: 4,
     images: IMAGES,
     runs: 3,
-    medians: &[],
     act: late,
+    ..Scenario::DEFAULT
 };
 
 const DOWN: Duration = Duration::from_secs(60);

@@ -12,17 +12,14 @@ use crate::scenarios::gateway::edge;
 use crate::scenarios::gateway::https::Client;
 use crate::scenarios::gateway::load::{NAME, without_failure};
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "app-changes",
     what: "apps join and leave a network without a failed request or lost data; probes send the route's host and show their answer; STOPSIGNAL is used",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["traefik"],
-    runs: 1,
-    medians: &[],
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const SOON: Duration = Duration::from_secs(90);

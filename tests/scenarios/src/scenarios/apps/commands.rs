@@ -15,17 +15,13 @@ use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::platform::refusal::refused;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "app-commands",
     what: "logs, exec, run, cp and top take a service; logs and a run continue through an update",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
-    runs: 1,
-    medians: &[],
     act: app_commands,
+    ..Scenario::DEFAULT
 }];
 
 const SOON: Duration = Duration::from_secs(45);

@@ -9,17 +9,13 @@ use serde_json::{Value, json};
 
 use crate::clock::wait;
 use crate::platform::Platform;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "image-layers",
     what: "a 1 MiB change sends under 2 MiB, also to a new leader; the image runs and exports without its predecessors",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
-    runs: 1,
-    medians: &[],
     act: layers,
+    ..Scenario::DEFAULT
 }];
 
 const SOON: Duration = Duration::from_secs(60);

@@ -16,58 +16,45 @@ use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::platform::refusal::refused;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "image-push",
         what: "an image brought to every host without a registry: interrupted, gone on with, no beat late, run from it",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
+        effect: Effect::Changes,
         act: push,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "image-gc",
         what: "old pulled and pushed images are removed; the last two revisions, five spare builds and foreign images stay",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
+        effect: Effect::Changes,
         act: gc,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "image-mirror",
         what: "a Docker Hub name is pulled through a mirror; while the pull fails the old container runs",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
         act: super::registry::mirror,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "image-registry-outage",
         what: "while a registry hangs, denies access or is down, apply fails and members get their image from another host",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
         act: super::registry::outage,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "image-host-build",
         what: "one of Muster's images is built on a host and copied to the others",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
         act: super::registry::host_build,
+        ..Scenario::DEFAULT
     },
 ];
 

@@ -10,17 +10,13 @@ use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::platform::refusal::refused;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "app-jobs",
     what: "a migration runs once before each rollout and pauses it on failure; scheduled and manual jobs; stop and start",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
-    runs: 1,
-    medians: &[],
     act: app_jobs,
+    ..Scenario::DEFAULT
 }];
 
 const SOON: Duration = Duration::from_secs(90);

@@ -12,17 +12,13 @@ use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::site::{SOON, place_of, shell};
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "kept-data",
     what: "an unmounted VOLUME, a renamed volume, a takeover and a restored snapshot are announced, and their data is read and restored",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
-    runs: 1,
-    medians: &[],
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const STANDBY: &str = ", standby: { every: 10m }";

@@ -16,11 +16,8 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "app-secrets",
     what: "secrets reach an app as files and variables and nowhere else; root, seeded and shared volumes; a crash names its fix",
     tier: Tier::Commit,
-    hosts: 3,
-    images: &[],
-    runs: 1,
-    medians: &[],
     act: app_secrets,
+    ..Scenario::DEFAULT
 }];
 
 const SOON: Duration = Duration::from_secs(90);

@@ -12,18 +12,16 @@ use super::repository::Repository;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-interrupted",
     what: "a backup and a restore survive the death of their container, its agent and the leading coordinator, and writes survive that of the repository",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-postgres-17"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 /// About 200 MB, so that pgBackRest runs for some seconds.

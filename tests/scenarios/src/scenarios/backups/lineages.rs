@@ -7,17 +7,15 @@ use super::commands::{self, SOON};
 use super::repository::Repository;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-lineages",
     what: "an app is created again and restored from its earlier lineage; a backup follows damage and scaling",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const SERVICE: &str = "diary";

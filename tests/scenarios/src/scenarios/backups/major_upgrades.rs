@@ -1,7 +1,6 @@
 //! Major upgrades under writes, and the way back.
 
 use std::collections::BTreeMap;
-use std::env;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -15,51 +14,44 @@ use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::install::upgrade as muster_upgrade;
 use crate::scenarios::platform::refusal::refused;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::{self, Writer, connections_of, judge_losses};
 
 pub const POSTGRES: &[Scenario] = &[Scenario {
     name: "backup-upgrade-postgres",
     what: "PostgreSQL 15 from an earlier Muster is upgraded to 17 under writes, with equal checksums, and then goes back",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-postgres-15", "backup-postgres-17", "haproxy", "postgres", "upgrade"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: postgres,
+    ..Scenario::DEFAULT
 }];
 
 pub const REDIS: &[Scenario] = &[Scenario {
     name: "backup-upgrade-redis",
     what: "Redis 7 is upgraded to 8 under writes, and the backup from before is restored as a Redis 7 service",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-redis-7", "backup-redis-8", "redis", "redis-8"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: redis,
+    ..Scenario::DEFAULT
 }];
 
 pub const MARIADB: &[Scenario] = &[Scenario {
     name: "backup-upgrade-mariadb",
     what: "MariaDB 10.11 is restored to an instant, upgraded to 11.8 under writes with equal checksums, and then goes back",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-mariadb-10", "backup-mariadb-11", "mariadb", "mariadb-11"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: super::mariadb::upgrade,
+    ..Scenario::DEFAULT
 }];
 
 pub const PREVIEW: &[Scenario] = &[Scenario {
     name: "backup-upgrade-preview",
     what: "PostgreSQL 17 is upgraded to 18 under writes, and then goes back",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-postgres-17", "backup-postgres-18", "postgres-18", "upgrade-postgres-18"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
+    known_failure: Some("`pg_upgrade` of PostgreSQL 18.6 rejects a column option that 17.12 writes"),
     act: preview,
+    ..Scenario::DEFAULT
 }];
 
 pub(super) const DB: &str = "db";
@@ -79,13 +71,9 @@ const DATA: &str = r#"
 const TABLES: &str = "SELECT oid::regclass FROM pg_class WHERE relkind = 'r' AND oid >= 16384 \
     AND relnamespace::regnamespace::text <> 'muster' AND relname <> 'muster_drill'";
 
-fn has_earlier_muster() -> bool {
-    env::var_os("MUSTER_EARLIER_BIN_DIR").is_some()
-}
-
-/// A platform of the earlier Muster, if its binaries are there.
+/// A platform of 0.1.0.
 pub fn prepare_postgres(platform: &Platform) -> Result<()> {
-    if has_earlier_muster() { muster_upgrade::boot_earlier(platform) } else { platform.up() }
+    muster_upgrade::boot_earlier(platform, "0.1.0")
 }
 
 fn postgres_spec(settings: &str) -> [String; 1] {
@@ -141,15 +129,12 @@ pub(super) fn upgrade_under_writes(platform: &Platform, engine: &str, to: &str) 
 
 /// PostgreSQL 15 with data, and with backups. Returns the checksums from before Muster itself was upgraded.
 fn old_postgres(platform: &Platform, repository: &Repository) -> Result<BTreeMap<String, String>> {
-    let settings = if has_earlier_muster() { "" } else { ", version: 15, defaults: 1" };
-    platform.apply(&specs::platform(&platform.settings, &postgres_spec(settings)))?;
+    platform.apply(&specs::platform(&platform.settings, &postgres_spec("")))?;
     wait_whole(platform)?;
     sql(platform, "postgres", "CREATE DATABASE shop")?;
     sql(platform, "shop", DATA)?;
     let written = checksums(platform)?;
-    if has_earlier_muster() {
-        muster_upgrade::exchange_all(platform)?;
-    }
+    muster_upgrade::exchange_all(platform)?;
     wait("the secrets are accepted", SOON, || repository.set_secrets(platform))?;
     refused(&platform.cli, &["service", "upgrade", DB, "--to", "17"], "upgrade-without-backups")?;
     repository.apply(platform, NO_VERIFICATION, &postgres_spec(""))?;
@@ -212,7 +197,7 @@ fn postgres(platform: &Platform) -> Result<Value> {
         ensure!(after == before, "{before:?} became {after:?}");
         Ok(())
     })?;
-    Ok(json!({ "earlier_muster": has_earlier_muster(), "tables": before.len(), "upgrade": result }))
+    Ok(json!({ "tables": before.len(), "upgrade": result }))
 }
 
 fn create(platform: &Platform, repository: &Repository, settings: &str) -> Result<()> {

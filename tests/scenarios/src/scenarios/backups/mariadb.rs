@@ -15,18 +15,16 @@ use crate::platform::Platform;
 use crate::scenarios::all_engines::members::runs_version;
 use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::mariadb::cluster::history;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-mariadb",
     what: "Galera is backed up under writes, and restored to an instant after a password rotation",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-mariadb-11", "mariadb-11"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: |platform| round_trip(platform, &Repository::start(platform)?, "11.8"),
+    ..Scenario::DEFAULT
 }];
 
 /// Prints a checksum of the rows of each table in `app`.

@@ -12,18 +12,17 @@ use super::repository::Repository;
 use crate::clock::{now_ms, step, wait};
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario, Tier};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-postgres",
     what: "PostgreSQL is restored to an instant across two failovers and in place, and a damaged backup fails verification",
     tier: Tier::Commit,
-    hosts: 3,
     images: &["backup", "backup-postgres-17"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 /// The service of the PostgreSQL backup scenarios.

@@ -18,17 +18,15 @@ use crate::platform::Platform;
 use crate::scenarios::gateway::https::{Client, self_signed};
 use crate::scenarios::install::provision::{collect_binaries, empty_testbed, load};
 use crate::scenarios::platform::refusal::refused;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-recover",
     what: "all hosts are destroyed; on a new one, an HTTPS app comes back with its certificate, secret, volume and database",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-postgres-17", "traefik"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const IMAGES: [&str; 6] = ["backup", "backup-postgres-17", "busybox", "etcd", "postgres-17", "traefik"];

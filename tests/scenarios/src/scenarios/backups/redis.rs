@@ -12,18 +12,16 @@ use super::repository::Repository;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-redis",
     what: "a Redis cluster and a replicated Redis are backed up, emptied and restored; every write survives a restart",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-redis-8", "backup-valkey", "redis-8"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const SERVICES: &str = "  shards: { kind: redis, mode: cluster }

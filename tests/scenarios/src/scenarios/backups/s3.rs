@@ -11,18 +11,16 @@ use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::platform::refusal::failed;
 use crate::scenarios::s3::cluster::signed;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-s3",
     what: "buckets are backed up under writes and restored to new drives; a damaged backup is refused",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-s3", "minio"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const SERVICE: &str = "files";

@@ -10,17 +10,15 @@ use super::enable;
 use super::repository::Repository;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-volumes",
     what: "the volumes of two members are backed up and restored; kept data is brought back and deleted",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const SERVICE: &str = "notes";

@@ -18,19 +18,16 @@ use crate::scenarios::hosts::partial_faults::{called_down, databases, wait_well}
 use crate::scenarios::security::ca::said;
 use crate::scenarios::security::certificates::ENVIRONMENT;
 use crate::scenarios::security::identity::{join, token};
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::witnesses::{Witnesses, longest_pause};
 use crate::writer::judge_losses;
 
 pub const STEPS: Scenario = Scenario {
     name: "clock-steps",
     what: "the clock of the leading coordinator, then of the primary's agent, is set by +1 h, -1 h, +10 years, -10 years and back: never two writers, nothing lost or started again, and afterwards new tokens and certificates are good",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 15,
-    medians: &[],
     act: clock_steps,
+    ..Scenario::DEFAULT
 };
 
 const HOUR_S: i64 = 3_600;

@@ -10,17 +10,16 @@ use crate::clock::step;
 use crate::platform::Platform;
 use crate::scenarios::backups::commands;
 use crate::scenarios::backups::repository::Repository;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const CONSOLE: Scenario = Scenario {
     name: "console",
     what: "the web console acts as its role allows, follows a host loss and outlasts the quorum; that loss is one notification, and an update none",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-postgres-17", "backup-redis-8", "redis-8", "traefik"],
-    runs: 1,
     medians: &[("page_behind_status_s", 2.0), ("notified_s", 30.0), ("status_without_quorum_s", 3.0)],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 };
 
 const SERVICES: &str = r#"  db: { kind: postgres, mode: ha, synchronous: true }

@@ -18,28 +18,22 @@ use crate::clock::{by_chance, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const FSYNC: Scenario = Scenario {
     name: "coordinator-fsync",
     what: "each fsync of the leading coordinator's log takes 1 to 5 s, then one fails: it stops and names the file, the others go on, it comes back, each acknowledged change is there once, no container restarts",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 20,
-    medians: &[],
     act: fsync,
+    ..Scenario::DEFAULT
 };
 
 pub const DISK: Scenario = Scenario {
     name: "coordinator-disk",
     what: "the leading coordinator's disk is full to the last byte: changes are refused with that reason, and go on when there is room; a bit of another log is flipped: it does not start, names file and offset, and is replaced",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 5,
-    medians: &[],
     act: disk,
+    ..Scenario::DEFAULT
 };
 
 const SOON: Duration = Duration::from_secs(30);

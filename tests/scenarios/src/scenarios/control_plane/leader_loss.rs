@@ -16,29 +16,24 @@ use crate::cli::error_code;
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::hosts::partial_faults::wait_well;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::witnesses::{Witnesses, longest_pause};
 
 pub const KILLED: Scenario = Scenario {
     name: "coordinators-killed",
     what: "the leading coordinator killed, then another one, two at once and all three, under an operator's changes: each acknowledged one is there once, one coordinator alone takes none, no container restarts",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 20,
     medians: &[("leader_gap_ms", 2_000.0)],
     act: coordinators_killed,
+    ..Scenario::DEFAULT
 };
 
 pub const PAUSED: Scenario = Scenario {
     name: "host-paused",
     what: "the host of PostgreSQL's leader stands still for 2, 10 and 30 s: never two writers, nothing lost, all well afterwards",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 5,
-    medians: &[],
     act: host_paused,
+    ..Scenario::DEFAULT
 };
 
 const SOON: Duration = Duration::from_secs(30);

@@ -16,7 +16,7 @@ use crate::platform::Platform;
 use crate::scenarios::hosts::partial_faults::wait_well;
 use crate::scenarios::postgres::bootstrap;
 use crate::scenarios::postgres::update::{other_image, samples, writer};
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{connections, judge_losses};
 
 /// Each run leaves the database with the other one of its two images.
@@ -24,12 +24,10 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "killed-at-each-step",
         what: "the leading coordinator killed at each step that status shows of a rolling update, a switchover, and a coordinator's removal and joining, under writes: all end well, nothing is lost",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["postgres-before"],
         runs: 5,
-        medians: &[],
         act: killed_at_each_step,
+        ..Scenario::DEFAULT
     },
     crate::scenarios::install::upgrade::MIDWAY,
 ];

@@ -13,29 +13,24 @@ use crate::cli::error_code;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::hosts::partial_faults::databases;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::connections;
 
 pub const GROW: Scenario = Scenario {
     name: "coordinators-grow",
     what: "three coordinators become five, three, one and three again under writes, the leader among those removed",
-    tier: Tier::Full,
     hosts: 5,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: grow,
+    ..Scenario::DEFAULT
 };
 
 pub const ADDRESS: Scenario = Scenario {
     name: "coordinator-address",
     what: "the host of the leading coordinator gets another address under writes, and its old one back: both join again, no database restarts",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: address,
+    ..Scenario::DEFAULT
 };
 
 const SOON: Duration = Duration::from_secs(90);

@@ -11,17 +11,14 @@ use super::leader_loss::{ON_ITS_WAY, Operator, under_changes};
 use super::membership::{all_vote, remove};
 use super::recovery::{UNIT, end, lose, three, writer};
 use crate::platform::Platform;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const LOST: Scenario = Scenario {
     name: "quorum-lost",
     what: "two of three coordinators are away for 60 s under writes, and one of them is removed while down and joins again empty: every change is refused in time, rows go on, no container restarts, changes go on afterwards",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 5,
-    medians: &[],
     act: quorum_lost,
+    ..Scenario::DEFAULT
 };
 
 const SPELL: Duration = Duration::from_secs(60);

@@ -17,40 +17,35 @@ use crate::scenarios::all_engines::platform;
 use crate::scenarios::hosts::replacement;
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::trust;
 
 pub const REBUILD: Scenario = Scenario {
     name: "rebuild",
     what: "all three coordinators and their disks lost under writes: rebuilt from the agents, no container restarts",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["postgres-before"],
     runs: 3,
-    medians: &[],
     act: rebuild,
+    ..Scenario::DEFAULT
 };
 
 pub const WITHOUT: Scenario = Scenario {
     name: "rebuild-without",
     what: "all coordinators lost and a host with a database for good: rebuilt from the others, which take its place",
-    tier: Tier::Full,
     hosts: 4,
-    images: &[],
     runs: 3,
-    medians: &[],
+    effect: Effect::Spends,
     act: without,
+    ..Scenario::DEFAULT
 };
 
 pub const ALL_ENGINES: Scenario = Scenario {
     name: "all-engines-rebuild",
     what: "all coordinators lost on a platform with every engine, all written to at once: no container restarts",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::ENGINES,
     runs: 3,
-    medians: &[],
     act: all_engines,
+    ..Scenario::DEFAULT
 };
 
 /// Bundles contain secrets. Each host has its own /run, whereas /root and /tmp are the machine's.

@@ -16,7 +16,7 @@ use crate::scenarios::postgres::bootstrap;
 use crate::scenarios::security::certificates::ENVIRONMENT;
 use crate::scenarios::security::exposure::plan;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, connections, connections_of, judge_losses};
 
 /// Three hosts with a coordinator each. The first one survives, since joiners are sent to it.
@@ -24,24 +24,18 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "recover",
         what: "two of three coordinators lost for good: the third goes on alone, two join anew, no container restarts",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 5,
-        medians: &[],
         act: recover,
+        ..Scenario::DEFAULT
     },
     super::rebuild::REBUILD,
     super::rebuild::WITHOUT,
     Scenario {
         name: "snapshot-restore",
         what: "set back, as if a day later, to the schedule's snapshot from before two services were made: nothing is started again, one is taken back as it runs, one is given up",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
-        runs: 1,
-        medians: &[],
+        effect: Effect::Spends,
         act: restore,
+        ..Scenario::DEFAULT
     },
     super::membership::GROW,
     super::membership::ADDRESS,

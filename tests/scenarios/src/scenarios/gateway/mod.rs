@@ -20,31 +20,26 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "gateway",
         what: "all gateways serve one ACME certificate and its renewal; secrets and allow-lists guard routes; routes work without coordinators, also after a reboot",
         tier: Tier::Commit,
-        hosts: 3,
         images: &["traefik"],
         runs: 3,
-        medians: &[],
         act: certificates::run,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "gateway-load",
         what: "under steady HTTPS load, an update fails no request, and a lost host fails none that began 3 s later",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["traefik"],
         runs: 5,
-        medians: &[],
         act: load::run,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "drill-app",
         what: "a drill loses a gateway host, and measures both the app behind it and the app's database",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["traefik"],
         runs: 3,
-        medians: &[],
         act: drill::run,
+        ..Scenario::DEFAULT
     },
 ];
 

@@ -14,18 +14,15 @@ use super::faults::starts;
 use super::partial_faults::{condition, wait_well};
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::witnesses::{Witnesses, longest_pause};
 
 pub const CLONED: Scenario = Scenario {
     name: "agent-cloned",
     what: "a copy of the primary's host runs beside it at another address: status names both, the first keeps its session, the copy leaves the private network and acknowledges no row, nothing is lost",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 5,
-    medians: &[],
     act: agent_cloned,
+    ..Scenario::DEFAULT
 };
 
 const SOON: Duration = Duration::from_secs(60);

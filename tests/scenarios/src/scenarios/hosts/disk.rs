@@ -13,18 +13,15 @@ use crate::platform::{Platform, exec};
 use crate::scenarios::control_plane::recovery::{Starts, all_starts};
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{Writer, connections, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "disk-pressure",
     what: "disks of two hosts filled above 85 %, then above 95 %, at once: said, new work refused with the reason, no role moved, nothing started again, writes go on, all resumes",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: pressure,
+    ..Scenario::DEFAULT
 }];
 
 const SOON: Duration = Duration::from_secs(60);

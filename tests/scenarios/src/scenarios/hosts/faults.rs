@@ -16,19 +16,16 @@ use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::network::audiences::container;
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::witnesses::{Witnesses, longest_pause};
 use crate::writer::{Writer, connections, judge_losses};
 
 pub const LOSS_HALF: Scenario = Scenario {
     name: "packet-loss-half",
     what: "half of all packets between the hosts is lost for 20 s: whoever stops, never two writers, nothing acknowledged is lost, all well afterwards",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 5,
-    medians: &[],
     act: half_loss,
+    ..Scenario::DEFAULT
 };
 
 const DOCKER: Duration = Duration::from_secs(30);

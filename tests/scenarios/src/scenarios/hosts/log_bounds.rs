@@ -10,17 +10,14 @@ use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::apps::platform::spec;
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const LOG_BOUNDS: Scenario = Scenario {
     name: "log-bounds",
     what: "a container writes 60 MiB to its standard output: its log files stay within three of 10 MB, and `logs` has the last lines",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: log_bounds,
+    ..Scenario::DEFAULT
 };
 
 const SERVICE: &str = "log-bounds";

@@ -12,40 +12,35 @@ use crate::clock::wait;
 use crate::image_sets;
 use crate::platform::{Platform, exec};
 use crate::scenarios::all_engines::platform::{end, wait_whole, writers};
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{judge_losses, verified};
 
 pub const REBOOT: Scenario = Scenario {
     name: "reboot-all",
     what: "every host but the writers' own prepared, stopped in order, rebooted and taken back, one by one, under writes to every engine",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::ENGINES,
     runs: 3,
     medians: &[("max_gap_ms", 8_000.0)],
     act: reboot_all,
+    ..Scenario::DEFAULT
 };
 
 pub const REBOOT_EVERY: Scenario = Scenario {
     name: "reboot-every",
     what: "`host reboot --all --one-by-one`, no host left out: what every engine acknowledged before is there, all members are where they were",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::ENGINES,
     runs: 3,
-    medians: &[],
     act: reboot_every,
+    ..Scenario::DEFAULT
 };
 
 pub const MAINTENANCE: Scenario = Scenario {
     name: "maintenance",
     what: "a host rests and then loses power: nothing is replaced, a second host is refused, all comes back",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::ENGINES,
     runs: 3,
-    medians: &[],
     act: maintenance,
+    ..Scenario::DEFAULT
 };
 
 const SOON: Duration = Duration::from_secs(30);

@@ -10,17 +10,15 @@ use serde_json::{Value, json};
 use crate::platform::Platform;
 use crate::scenarios::apps::images::resident;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "agent-memory",
     what: "the memory of an agent with 30 members while it makes 1,000 containers anew: at most 15 MB, and no more in the second half than in the first",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
-    runs: 1,
     medians: &[("growth_mb", 1.0), ("largest_mb", 15.0)],
+    effect: Effect::Changes,
     act: agents,
+    ..Scenario::DEFAULT
 }];
 
 /// Members of the application; each round makes all of them anew.

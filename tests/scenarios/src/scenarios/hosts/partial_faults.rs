@@ -21,41 +21,33 @@ use crate::scenarios::postgres::update::writer;
 use crate::scenarios::security::exposure::plan;
 use crate::shape::connected;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::witnesses::{Witnesses, longest_pause};
 use crate::writer::{connections, judge_losses};
 
 pub const ONE_WAY: Scenario = Scenario {
     name: "one-way-cut",
     what: "PostgreSQL's leader is not heard by its synchronous standby's host for 40 s, then neither hears the other, and a third host hears both: never two writers, nothing lost, changes go on",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 20,
-    medians: &[],
     act: one_way_cut,
+    ..Scenario::DEFAULT
 };
 
 pub const FROZEN: Scenario = Scenario {
     name: "agent-frozen",
     what: "the agent of the primary's host, then the leading coordinator, stand still for 0.5 to 30 s: no role moves, no database is started again, nothing is lost",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 5,
-    medians: &[],
     act: agent_frozen,
+    ..Scenario::DEFAULT
 };
 
 pub const RESTORED: Scenario = Scenario {
     name: "agent-restored",
     what: "an agent's own files are put back from before an update: the members of the newest plan run on, nothing is lost",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["postgres-before"],
     runs: 5,
-    medians: &[],
     act: agent_restored,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(180);

@@ -15,69 +15,56 @@ use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, connections, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "replace",
         what: "the leading member replaced by command, its etcd member too; nothing acknowledged is lost",
-        tier: Tier::Full,
         hosts: 4,
-        images: &[],
         runs: 3,
-        medians: &[],
         act: replace,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "host-lost",
         what: "the primary's host lost for good: everything on it is rebuilt on a spare host, without operator",
-        tier: Tier::Full,
         hosts: 4,
-        images: &[],
         runs: 3,
-        medians: &[],
         act: host_lost,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "host-remove",
         what: "a dead host is taken off the platform once nothing is left on it; late, it is refused and does no harm",
-        tier: Tier::Full,
         hosts: 4,
-        images: &[],
         runs: 3,
-        medians: &[],
+        effect: Effect::Spends,
         act: host_remove,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "scale",
         what: "one more member and back, under writes",
-        tier: Tier::Full,
         hosts: 4,
-        images: &[],
         runs: 3,
-        medians: &[],
         act: scale,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "drain",
         what: "the primary's host emptied by command, under writes",
-        tier: Tier::Full,
         hosts: 4,
-        images: &[],
         runs: 3,
-        medians: &[],
         act: drain,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "single-to-ha",
         what: "a single database with rows in it becomes a cluster on the same data",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
-        runs: 1,
-        medians: &[],
         act: single_to_ha,
+        ..Scenario::DEFAULT
     },
     crate::scenarios::postgres::quorum_loss::LOST,
 ];

@@ -18,18 +18,15 @@ use crate::scenarios::all_engines::platform::{end, spec, wait_whole, writers};
 use crate::scenarios::control_plane::membership::all_vote;
 use crate::scenarios::control_plane::recovery::UNIT;
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{Reader, Writer, connections_of};
 
 pub const WHAT_IF: Scenario = Scenario {
     name: "all-engines-whatif",
     what: "each coordinator and each two stopped, each host and each two killed under writes to every engine: what was predicted is what happened",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::ENGINES,
-    runs: 1,
-    medians: &[],
     act: what_if,
+    ..Scenario::DEFAULT
 };
 
 /// Writes before a fault: several times what an engine may lose by it.

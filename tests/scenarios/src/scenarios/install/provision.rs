@@ -14,38 +14,32 @@ use serde_json::{Value, json};
 
 use crate::clock::step;
 use crate::platform::{Platform, exec};
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "platform-create",
         what: "the four commands of the install guide, from the Debian package, on three empty hosts: the drill passes",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
+        effect: Effect::Creates,
         act: four_commands,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "local-create",
         what: "one machine becomes a platform with a single PostgreSQL, and grows to three hosts over SSH",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
+        effect: Effect::Creates,
         act: local,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "tunnel-create",
         what: "a platform behind a jump host, whose coordinator the operator cannot reach; a closed mesh port is named",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
+        effect: Effect::Creates,
         act: behind_jump_host,
+        ..Scenario::DEFAULT
     },
     super::tutorial::TUTORIAL,
     super::tutorial::DEPLOYS,

@@ -19,17 +19,14 @@ use crate::scenarios::all_engines::platform::whole;
 use crate::scenarios::gateway::https::Client;
 use crate::scenarios::gateway::pebble::Pebble;
 use crate::scenarios::postgres::bulk_load;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "tour",
     what: "the README's tour; then the primary's host is lost in a bulk load, and the app's in a paused bad deploy, three times each",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const COMPOSE: &str = include_str!("../../../../../deploy/examples/compose/miniflux.yaml");

@@ -11,18 +11,16 @@ use serde_json::{Value, json};
 
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 /// It boots one host more than the platform has.
 pub const UNINSTALL: Scenario = Scenario {
     name: "uninstall",
     what: "a host joins, carries a member, is removed, uninstalled, and is as it was before; refused while it belongs",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
     medians: &[("differences", 0.0)],
     act: uninstall,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(180);

@@ -1,9 +1,8 @@
 //! Muster's own programs are exchanged for newer ones, host by host, while every engine is written to.
 
 use std::collections::BTreeSet;
-use std::env;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -19,35 +18,35 @@ use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::image_sets;
 use crate::platform::{Platform, exec};
+use crate::scenarios::all_engines::host_loss::SERVICES;
 use crate::scenarios::all_engines::members::version;
 use crate::scenarios::all_engines::platform::{end, spec, wait_whole, writers};
 use crate::scenarios::control_plane::leader_loss_per_step::{beside, update};
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::update::{samples, writer};
-use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::{releases, specs};
+use crate::suite::{Effect, Scenario, Tier};
 use crate::writer::judge_losses;
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "upgrade",
         what: "a platform of an earlier version of Muster gets this one, host by host, under writes to every engine: nothing restarts",
-        tier: Tier::Full,
-        hosts: 3,
-        images: image_sets::ENGINES,
+        tier: Tier::Commit,
+        images: IMAGES,
         runs: 3,
-        medians: &[],
+        effect: Effect::Spends,
         act: upgrade,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "downgrade",
         what: "the same platform gets this version, a change, and the earlier one again, coordinators first: nothing restarts, nothing is lost",
-        tier: Tier::Full,
-        hosts: 3,
-        images: image_sets::ENGINES,
+        images: IMAGES,
         runs: 3,
-        medians: &[],
+        effect: Effect::Spends,
         act: downgrade,
+        ..Scenario::DEFAULT
     },
 ];
 
@@ -55,26 +54,24 @@ pub const SCENARIOS: &[Scenario] = &[
 pub const OVER_SSH: &[Scenario] = &[Scenario {
     name: "upgrade-ssh",
     what: "`muster upgrade --ssh` upgrades a manually installed platform of an earlier version under writes to every engine: nothing restarts until the services take `defaults: 2`",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::ENGINES,
     runs: 3,
-    medians: &[],
+    effect: Effect::Spends,
     act: upgrade_over_ssh,
+    ..Scenario::DEFAULT
 }];
 
 /// On a platform with PostgreSQL alone, which this version made.
 pub const MIDWAY: Scenario = Scenario {
     name: "upgrade-midway",
     what: "while PostgreSQL gets another image under writes, the coordinators get the earlier programs, and these again: the update goes on with both and ends, nothing is lost",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::ENGINES,
     runs: 5,
-    medians: &[],
     act: midway,
+    ..Scenario::DEFAULT
 };
 
+const IMAGES: &[&str] = &["mariadb-11", "minio", "redis-8"];
 const CLIENT: &str = "client";
 const SOON: Duration = Duration::from_secs(60);
 /// Time in which a newer program would have started a container again.
@@ -85,20 +82,6 @@ const REFUSED: i32 = 3;
 const PROGRAMS: &str = "/usr/local/lib/muster";
 pub const COORDINATOR: &str = "muster-coordinator";
 pub const AGENT: &str = "muster-agent";
-
-/// The binaries of an earlier commit with this version's state format, to which a platform can be downgraded.
-fn same_format() -> Result<PathBuf> {
-    Ok(fs::canonicalize(
-        env::var_os("MUSTER_SAME_FORMAT_BIN_DIR").context("MUSTER_SAME_FORMAT_BIN_DIR is not set")?,
-    )?)
-}
-
-/// The binaries of 0.1.0, which `tests/show` and `tests/run --all` build.
-pub fn earlier() -> Result<PathBuf> {
-    env::var_os("MUSTER_EARLIER_BIN_DIR")
-        .map(PathBuf::from)
-        .context("MUSTER_EARLIER_BIN_DIR names no folder with earlier programs")
-}
 
 /// As an operator would copy it there: a program that runs goes on with its old file.
 pub fn install(host: &Host, from: &Path, program: &str) -> Result<()> {
@@ -111,8 +94,8 @@ pub fn install(host: &Host, from: &Path, program: &str) -> Result<()> {
 }
 
 /// A platform without services that runs the earlier binaries.
-pub fn boot_earlier(platform: &Platform) -> Result<()> {
-    let earlier = fs::canonicalize(earlier()?)?;
+pub fn boot_earlier(platform: &Platform, version: &str) -> Result<()> {
+    let earlier = releases::binaries(version)?;
     platform.testbed.down(false, false)?;
     for host in platform.boot()? {
         for program in [COORDINATOR, AGENT] {
@@ -129,16 +112,16 @@ pub fn exchange_all(platform: &Platform) -> Result<()> {
     exchange_coordinators(platform, &newer)
 }
 
-/// The platform with every engine, made by the earlier programs.
+/// The platform with every engine, created by the previous release.
 pub fn prepare(platform: &Platform) -> Result<()> {
-    boot_earlier(platform)?;
-    platform.apply(&spec(platform)?)?;
+    boot_earlier(platform, "previous")?;
+    platform.apply(&specs::platform(&platform.settings, &[SERVICES.to_owned()]))?;
     wait_whole(platform).map(drop)
 }
 
-/// The same on empty hosts.
+/// A platform of 0.1.0 with every engine, on hosts with sshd.
 pub fn prepare_for_ssh(platform: &Platform) -> Result<()> {
-    let released = install_release(platform, &fs::canonicalize(earlier()?)?)?;
+    let released = install_release(platform, &releases::binaries("0.1.0")?)?;
     released.up()?;
     step("all engines", || released.apply(&with_client(&released)?))?;
     wait_whole(platform).map(drop)
@@ -358,7 +341,7 @@ fn upgrade(platform: &Platform) -> Result<Value> {
 /// The other way round: newer agents read what older coordinators write, too. Both versions must have the same state format.
 fn downgrade(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
-    let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), same_format()?);
+    let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), releases::binaries("same-format")?);
     exchange_agents(platform, &newer)?;
     exchange_coordinators(platform, &newer)?;
     let changed = change(platform)?;
@@ -380,7 +363,7 @@ fn downgrade(platform: &Platform) -> Result<Value> {
 }
 
 fn midway(platform: &Platform) -> Result<Value> {
-    let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), same_format()?);
+    let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), releases::binaries("same-format")?);
     let same = fs::read(newer.join(COORDINATOR))? == fs::read(earlier.join(COORDINATOR))?;
     ensure!(!same, "the earlier coordinator is this one: nothing would be shown");
     let writer = writer(platform, "midway")?;

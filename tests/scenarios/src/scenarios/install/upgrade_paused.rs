@@ -9,23 +9,23 @@ use muster_model::view::{OperationState, OperationView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::upgrade::{AGENT, COORDINATOR, WATCHED, all_answer, earlier, install};
+use super::upgrade::{AGENT, COORDINATOR, WATCHED, all_answer, install};
 use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::all_engines::platform::{healthy, wait_whole};
 use crate::scenarios::control_plane::recovery::all_starts;
-use crate::suite::{Scenario, Tier};
+use crate::releases;
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "upgrade-paused",
     what: "an update that 0.1 paused survives the upgrade, and resumes with mixed versions and afterwards; nothing restarts",
-    tier: Tier::Full,
-    hosts: 3,
     images: crate::image_sets::ENGINES,
     runs: 3,
-    medians: &[],
+    effect: Effect::Spends,
     act: upgrade_paused,
+    ..Scenario::DEFAULT
 }];
 
 const SOON: Duration = Duration::from_secs(120);
@@ -90,7 +90,7 @@ fn upgrade(platform: &Platform, units: &[(&Host, &str)]) -> Result<()> {
 
 fn upgrade_paused(platform: &Platform) -> Result<Value> {
     let old_cli =
-        Cli::new(&earlier()?.join("muster"), &platform.testbed.config().dir.join("operator.context.json"));
+        Cli::new(&releases::binaries("0.1.0")?.join("muster"), &platform.testbed.config().dir.join("operator.context.json"));
     let apply = |delay_s| {
         let path = platform.write_spec("slow.yaml", &with_app(platform, delay_s)?)?;
         old_cli.output(&["--yes", "apply", &path.to_string_lossy()])

@@ -18,21 +18,19 @@ use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::backups::s3::request;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::bulk_load::{lose_primary, sql};
-use crate::suite::{Scenario, Tier};
+use crate::releases;
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "upgrade-release",
     what: "a platform of 0.2.0 is upgraded without a restart, fails over during a bulk load, and restores the backups of 0.2.0",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-mariadb-11", "backup-postgres-17", "backup-redis-8", "backup-s3", "minio"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
-/// The commit of 0.2.0, whose binaries `build_earlier` in tests/lib/prepare.sh puts into the cache.
-const RELEASE: &str = "51859dac3c145c08cc017a9eb540b7cb807c2c9d";
+const RELEASE: &str = "0.2.0";
 const IMAGES: &str = "backup backup-mariadb-11 backup-postgres-17 backup-redis-8 busybox etcd haproxy-3 mariadb-11 minio \
                       postgres-17 redis-8 traefik";
 const S3_UPDATE: &str = "service update files --image muster/minio:2026-02-12-p1";
@@ -131,9 +129,9 @@ fn update_images(platform: &Platform, spec: &str) -> Result<()> {
 }
 
 fn run(platform: &Platform) -> Result<Value> {
-    step("the images of 0.2.0", || seed_released_images(platform, RELEASE, IMAGES))?;
+    step("the images of 0.2.0", || seed_released_images(platform, &releases::commit(RELEASE)?, IMAGES))?;
     let released =
-        install_release(platform, &platform.testbed.config().cache_dir.join("programs").join(RELEASE))?;
+        install_release(platform, &releases::binaries(RELEASE)?)?;
     released.up()?;
     let repository = Repository::start(&released)?;
     repository.set_secrets(&released)?;

@@ -20,21 +20,19 @@ use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::bulk_load::sql;
 use crate::scenarios::waiting::site::WIKI;
-use crate::suite::{Scenario, Tier};
+use crate::releases;
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "upgrade-updates",
     what: "a platform of 0.3.0 is upgraded without a restart, and `muster update` empties its list under writes",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["mariadb-11", "traefik"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
-/// The commit of 0.3.0.
-const RELEASE: &str = "44647d5550c1a6ad00d487248be45245f8f332b0";
+const RELEASE: &str = "0.3.0";
 /// Those whose recipes have changed since.
 const IMAGES: &str = "backup backup-postgres-17 postgres-17 writer";
 const SERVICES: &str = "  db: { kind: postgres }
@@ -48,9 +46,9 @@ const BUILDS: Duration = Duration::from_secs(1_200);
 
 /// Hosts with the binaries and the images of the release, and without the current backup images.
 fn install(platform: &Platform) -> Result<Platform> {
-    let archives = step("the images of 0.3.0", || seed_released_images(platform, RELEASE, IMAGES))?;
+    let archives = step("the images of 0.3.0", || seed_released_images(platform, &releases::commit(RELEASE)?, IMAGES))?;
     let released =
-        install_release(platform, &platform.testbed.config().cache_dir.join("programs").join(RELEASE))?;
+        install_release(platform, &releases::binaries(RELEASE)?)?;
     for host in released.hosts()? {
         archives
             .lines()

@@ -14,7 +14,7 @@ use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{Writer, connections_of};
 
 const WHOLE: Duration = Duration::from_secs(240);
@@ -26,32 +26,27 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-two-kill-host",
         what: "two members and an arbitrator: the host that takes the writes loses power and returns, then the arbitrator's",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 3,
         medians: &[("writer_gap_ms", 8_000.0)],
         act: kill_hosts,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "mariadb-two-update",
         what: "two members and an arbitrator: a new image under load",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 3,
-        medians: &[],
         act: update,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "mariadb-two-kill-all",
         what: "two members and an arbitrator, all three killed at once, come back on one history",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 3,
-        medians: &[],
         act: kill_all,
+        ..Scenario::DEFAULT
     },
 ];
 

@@ -15,7 +15,7 @@ use crate::scenarios::all_engines::members;
 use crate::scenarios::network::audiences::container;
 use crate::scenarios::postgres::update::paused;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::witnesses::Witnesses;
 use crate::writer::{Writer, connections_of, judge_losses};
 
@@ -30,94 +30,81 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-create",
         what: "a Galera cluster forms: one member begins, the others copy it one by one, one history",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 3,
-        medians: &[],
+        effect: Effect::Creates,
         act: create,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "mariadb-kill-member",
         what: "a member that clients do not write to is killed: restarted in place",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 5,
         medians: &[("max_gap_ms", 8_000.0)],
         act: kill_member,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "mariadb-kill-writer",
         what: "the member that clients write to is killed: another takes the writing",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 10,
         medians: &[("max_gap_ms", 8_000.0)],
         act: kill_writer,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "mariadb-kill-host",
         what: "the host of the member that clients write to loses power and returns",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 5,
         medians: &[("max_gap_ms", 8_000.0)],
         act: kill_host,
+        ..Scenario::DEFAULT
     },
     crate::scenarios::all_engines::one_writer::MARIADB_PARTITION,
     crate::scenarios::all_engines::one_writer::MARIADB_PAUSED,
     Scenario {
         name: "mariadb-switchover",
         what: "the writing moves by command, after one proxy has read its file anew: never two writers",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 5,
         medians: &[("max_gap_ms", 2_000.0)],
         act: switchover,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "mariadb-broken-image",
         what: "an image that never becomes healthy pauses the update; rollback works",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["mariadb-11", "mariadb-before", "mariadb-broken"],
         runs: 3,
-        medians: &[],
         act: broken_image,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "mariadb-kill-all",
         what: "all members killed at once under writes: back with one history and every acknowledged row",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 3,
-        medians: &[],
         act: kill_all,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "mariadb-kill-pair",
         what: "the member that clients write to is killed, and the next one while the others still agree on that: back with one history",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 3,
-        medians: &[],
         act: kill_pair,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "mariadb-cold-start",
         what: "all members stopped in an orderly way, one after another: begun anew by the platform where the most was written",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 3,
-        medians: &[],
         act: cold_start,
+        ..Scenario::DEFAULT
     },
     crate::scenarios::all_engines::confirmation::COLD_START,
     super::quorum_loss::HISTORIES,
@@ -126,43 +113,37 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-secret-rotate",
         what: "all passwords change under load; open sessions stay",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 3,
-        medians: &[],
         act: crate::scenarios::security::rotate::mariadb,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "mariadb-foreign-volume",
         what: "a member's data is exchanged for another cluster's: it says so and is not overwritten; with its own data it joins",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 3,
-        medians: &[],
         act: foreign_volume,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "mariadb-tls",
         what: "clients check MariaDB's certificate; it changes under load, and TLS becomes a must",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 3,
         medians: &[("max_gap_ms", 500.0)],
         act: crate::scenarios::security::tls::mariadb,
+        ..Scenario::DEFAULT
     },
     // After all that expect the usual image: it leaves another one.
     Scenario {
         name: "mariadb-rolling-update",
         what: "another version under load, the member that clients write to last",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::MARIADB,
         runs: 3,
         medians: &[("max_gap_ms", 2_000.0)],
         act: rolling_update,
+        ..Scenario::DEFAULT
     },
     // Those with more hosts come last, because each change of size creates a new platform.
     members::MARIADB_REPLACE,

@@ -14,29 +14,27 @@ use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::all_engines::confirmation::asked;
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, connections_of};
 
 pub const HOSTS: Scenario = Scenario {
     name: "mariadb-hosts-lost",
     what: "two of three members' hosts are permanently lost: after a confirmation, the last member bootstraps the cluster, which recovers on spare hosts",
-    tier: Tier::Full,
     hosts: 6,
     images: image_sets::MARIADB,
     runs: 3,
-    medians: &[],
+    effect: Effect::Spends,
     act: hosts_lost,
+    ..Scenario::DEFAULT
 };
 
 pub const HISTORIES: Scenario = Scenario {
     name: "mariadb-two-histories",
     what: "all members stopped, one's data belongs to another cluster: the table of all volumes is told, begun without it on an operator's word only",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::MARIADB,
     runs: 3,
-    medians: &[],
     act: two_histories,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(300);

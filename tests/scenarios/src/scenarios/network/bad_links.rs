@@ -15,18 +15,15 @@ use crate::scenarios::control_plane::membership::all_vote;
 use crate::scenarios::control_plane::recovery::{all_starts, three};
 use crate::scenarios::hosts::partial_faults::{called_down, wait_well};
 use crate::scenarios::security::certificates::restarted;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::witnesses::{Witnesses, longest_pause};
 
 pub const BAD_LINKS: Scenario = Scenario {
     name: "bad-links",
     what: "packets between the hosts take 75 ± 50 ms for twice 20 s, overtake each other and arrive twice: nobody is called down, no role moves, nothing is lost, and with `--timings wan` every change is taken",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 5,
-    medians: &[],
     act: bad_links,
+    ..Scenario::DEFAULT
 };
 
 const LINKS: BadLinks = BadLinks { delay_ms: 75, jitter_ms: 50, duplicate_percent: 5 };

@@ -13,7 +13,7 @@ use super::audiences::container;
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::hosts::partial_faults::condition;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 const WHOLE: Duration = Duration::from_secs(180);
 const DOCKER: Duration = Duration::from_secs(30);
@@ -26,12 +26,10 @@ const SPELL: Duration = Duration::from_secs(20);
 pub const DEAD_HOST: Scenario = Scenario {
     name: "dead-host",
     what: "a host goes dark: connections to its members are gone within 1 s after down; a silent agent resets nothing",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 5,
     medians: &[("gone_after_down_ms", 1_000.0)],
     act: dead_host,
+    ..Scenario::DEFAULT
 };
 
 /// An idle connection from inside a member to a port of another one.

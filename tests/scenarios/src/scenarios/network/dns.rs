@@ -18,18 +18,15 @@ use crate::scenarios::hosts::replacement::wait_whole;
 use crate::scenarios::postgres::bootstrap::spec;
 use crate::scenarios::security::container_isolation::router;
 use crate::scenarios::security::exposure::Planted;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::{name_server, specs};
 
 pub const DNS: Scenario = Scenario {
     name: "dns",
     what: "applications ask DNS: used services answer from the first moment, others do not, outside names only with egress; without the agent nothing waits",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: dns,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(180);

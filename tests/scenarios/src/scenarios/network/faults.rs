@@ -18,17 +18,14 @@ use crate::scenarios::apps::platform::spec;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::hosts::partial_faults::wait_well;
 use crate::scenarios::security::exposure::plan;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const FAULTS: Scenario = Scenario {
     name: "network-faults",
     what: "WireGuard's process, an agent and Docker killed under a connection between two hosts, which goes on; packets with a third host's address, which are dropped; a reboot, at which the packet filter is there before any member",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: faults,
+    ..Scenario::DEFAULT
 };
 
 const SOON: Duration = Duration::from_secs(60);

@@ -12,17 +12,14 @@ use serde_json::{Value, json};
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::security::exposure::plan;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const NET_CHECK: Scenario = Scenario {
     name: "net-check",
     what: "a way between two hosts cut, a UDP port shut, large packets lost, forwarding switched off: `net check` names each where it is, and nothing else",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: net_check,
+    ..Scenario::DEFAULT
 };
 
 /// Hosts measure every 5 s, and a tunnel that was cut is tried anew every 5 s.

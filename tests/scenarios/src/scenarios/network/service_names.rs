@@ -14,17 +14,14 @@ use super::dns::looked_up;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::hosts::replacement::wait_whole;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const FOLLOWS: Scenario = Scenario {
     name: "name-follows",
     what: "a proxy's host is emptied: an application that was never restarted reaches the database by the same name, and finds nobody by a name that it does not declare",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: follows,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(180);

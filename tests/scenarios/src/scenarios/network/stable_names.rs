@@ -14,17 +14,15 @@ use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::hosts::replacement::wait_whole;
 use crate::scenarios::postgres::bootstrap::bootstrap;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const STABLE_NAME: Scenario = Scenario {
     name: "stable-name",
     what: "a client with one cached address keeps connecting: a proxy is killed; then, with all coordinators down, its own agent restarts and a proxy's host loses power",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
     medians: &[("failed", 1.0)],
     act: stable_name,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(180);

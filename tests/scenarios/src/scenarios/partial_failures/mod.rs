@@ -21,17 +21,16 @@ use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::all_engines::platform::IMAGES;
 use crate::scenarios::postgres::{bulk_load, drills};
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 const IMPAIRED: Scenario = Scenario {
     name: "impaired-host",
     what: "PostgreSQL, Galera and S3 continue when a host's disk stalls, also for an app on that host, and then recover",
-    tier: Tier::Full,
-    hosts: 3,
     images: IMAGES,
     runs: 3,
-    medians: &[],
+    effect: Effect::Spends,
     act: impaired_host,
+    ..Scenario::DEFAULT
 };
 
 pub const SCENARIOS: &[Scenario] = &[

@@ -14,11 +14,8 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "catalog",
     what: "an operator's manifest runs, reloads its files without a restart, and is rolled back, scaled, stopped and removed",
     tier: Tier::Commit,
-    hosts: 3,
-    images: &[],
-    runs: 1,
-    medians: &[],
     act: catalog,
+    ..Scenario::DEFAULT
 }];
 
 const MANIFEST: &str = include_str!("../../../../../deploy/examples/catalog/noticeboard/manifest.yaml");

@@ -10,28 +10,24 @@ use super::refusal::{field_refused, refused};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-grow",
         what: "a single Redis and a single Valkey become replicated under writes; no acknowledged write is lost",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["redis-8", "valkey"],
         runs: 3,
-        medians: &[],
         act: redis_grow,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "mariadb-grow",
         what: "a single MariaDB names its unsafe tables, then becomes a Galera cluster under writes; no acknowledged row is lost",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["mariadb-11"],
         runs: 3,
-        medians: &[],
         act: mariadb_grow,
+        ..Scenario::DEFAULT
     },
     super::grow_s3::SCENARIO,
 ];

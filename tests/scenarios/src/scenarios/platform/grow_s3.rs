@@ -11,18 +11,16 @@ use super::refusal::{field_refused, refused};
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::s3::cluster::signed;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{CA, Writer, connections_of, judge_losses};
 
 pub const SCENARIO: Scenario = Scenario {
     name: "s3-grow",
     what: "objects are copied from a single server to three hosts under writes, then to a larger layout; none is lost",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["minio", "rclone"],
     runs: 3,
-    medians: &[],
     act: s3_grow,
+    ..Scenario::DEFAULT
 };
 
 const SOON: Duration = Duration::from_secs(120);

@@ -13,19 +13,17 @@ use crate::clock::{now_ms, step, wait};
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[LOGS];
 
 pub const LOGS: Scenario = Scenario {
     name: "logs",
     what: "lines of an app and of Muster reach every replica of the log store, also across outages; `logs` reads a removed member",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["victoria-logs"],
-    runs: 1,
     medians: &[("found_s", 10.0)],
     act: logs,
+    ..Scenario::DEFAULT
 };
 
 /// A service that writes what it is told to, and [`LAST_WORDS`] when it is stopped.

@@ -17,17 +17,14 @@ use crate::platform::{Platform, exec};
 use crate::scenarios::security::container_isolation::router;
 use crate::scenarios::security::exposure::Planted;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "per-host",
     what: "a member follows hosts that are added, drained and removed; host mounts are read-only and guarded; egress is per member",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["node-exporter"],
-    runs: 1,
-    medians: &[],
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const SOON: Duration = Duration::from_secs(120);

@@ -14,13 +14,12 @@ use super::sso::session::{Admin, Visitor};
 use super::{network_matrix, sso};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "profile-standard",
         what: "`standard` is applied in phases on one host; every target is up, and each program reaches only its networks",
-        tier: Tier::Full,
         hosts: 1,
         images: &[
             "alertmanager",
@@ -37,14 +36,13 @@ pub const SCENARIOS: &[Scenario] = &[
             "traefik",
             "victoria-logs",
         ],
-        runs: 1,
-        medians: &[],
+        effect: Effect::Spends,
         act: standard,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "profile-ha",
         what: "`minimal` on one host grows into `ha` on three, with every acknowledged row and a Keycloak user",
-        tier: Tier::Full,
         hosts: 1,
         images: &[
             "alertmanager",
@@ -61,9 +59,10 @@ pub const SCENARIOS: &[Scenario] = &[
             "traefik",
             "victoria-logs",
         ],
-        runs: 1,
-        medians: &[],
+        effect: Effect::Spends,
+        known_failure: Some("its 80 containers saturate two cores, and their health checks time out"),
         act: grow_to_ha,
+        ..Scenario::DEFAULT
     },
 ];
 

@@ -11,17 +11,14 @@ use crate::clock::{by_chance, now_ms, step, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::gateway::https::Client;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "traces",
     what: "spans of an app and a gateway reach Jaeger, and one apply is one trace from the CLI to the container",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["jaeger", "traefik"],
-    runs: 1,
-    medians: &[],
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const SOON: Duration = Duration::from_secs(60);

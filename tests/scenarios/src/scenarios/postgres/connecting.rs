@@ -8,18 +8,15 @@ use serde_json::{Value, json};
 
 use crate::platform::{Platform, exec};
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::connections;
 
 pub const SCENARIO: Scenario = Scenario {
     name: "connect-in-failover",
     what: "every client that connects while the primary is killed gets a response or an error; none hangs",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: run,
+    ..Scenario::DEFAULT
 };
 
 const SOON: Duration = Duration::from_secs(120);

@@ -9,17 +9,14 @@ use serde_json::{Map, Value};
 use super::drills::{file_for, judge};
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const DRILL_FAULTS: Scenario = Scenario {
     name: "drill-faults",
     what: "drills stop Docker and an agent, kill the leading coordinator and partition a host; each fault ends without the agent",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: run,
+    ..Scenario::DEFAULT
 };
 
 const SOON: Duration = Duration::from_secs(120);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::cli::code_in;
 use crate::clock::wait;
 use crate::platform::Platform;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::witnesses::Witnesses;
 
 /// Longest time until a service is whole again after a drill.
@@ -21,32 +21,25 @@ const REJOINED_MS: u64 = 20_000;
 pub const KILL_REPLICA: Scenario = Scenario {
     name: "kill-replica",
     what: "a replica's container killed: next to no gap",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 5,
     medians: &[("rto_ms", 2_500.0)],
     act: kill_replica,
+    ..Scenario::DEFAULT
 };
 pub const FULL_OUTAGE: Scenario = Scenario {
     name: "full-outage",
     what: "all members killed at once and held back for 10 s: they come back by themselves with every acknowledged row",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: full_outage,
+    ..Scenario::DEFAULT
 };
 pub const KILL_HOST_BY_AGENT: Scenario = Scenario {
     name: "kill-host-agent",
     what: "the built-in kill-host fault on the primary's host ends in a fenced failover, and outlasts a restart of its agent",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
     medians: &[("rto_ms", 10_000.0)],
     act: kill_host_by_agent,
+    ..Scenario::DEFAULT
 };
 
 fn file(platform: &Platform, name: &str, body: &str) -> Result<String> {

@@ -13,19 +13,17 @@ use super::update::{judge_gaps, writer};
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::judge_losses;
 
 /// What this file shows.
 pub const DEFRAGMENT: Scenario = Scenario {
     name: "etcd-defragment",
     what: "etcd's large and empty files are made smaller one by one; full ones, with the alarm, too; PostgreSQL takes writes",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
     medians: &[("max_gap_ms", 500.0)],
     act: defragment,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(180);

@@ -13,29 +13,24 @@ use crate::platform::Platform;
 use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::install::upgrade::{AGENT, COORDINATOR, boot_earlier, install};
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::witnesses::{Witnesses, longest_pause};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "postgres-fenced",
     what: "the primary's host is partitioned or paused in seven ways: it is fenced, nothing is lost, and two members never acknowledge",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: fenced,
+    ..Scenario::DEFAULT
 }];
 
 pub const OLD_AGENT: &[Scenario] = &[Scenario {
     name: "fence-old-agent",
     what: "with an agent of an earlier version on one host, a lost primary is replaced when its leader key expires, and nothing is lost",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["haproxy", "postgres"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: old_agent,
+    ..Scenario::DEFAULT
 }];
 
 /// After a change of its standby, a primary can be fenced once it has completed a cycle.
@@ -81,7 +76,7 @@ pub fn prepare(platform: &Platform) -> Result<()> {
 
 /// The same, created by the earlier version with the image that it shipped.
 pub fn prepare_earlier(platform: &Platform) -> Result<()> {
-    boot_earlier(platform)?;
+    boot_earlier(platform, "0.1.0")?;
     create(platform, "muster/postgres:15")
 }
 

@@ -15,7 +15,7 @@ use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::judge_losses;
 
 const WHOLE: Duration = Duration::from_secs(180);
@@ -26,60 +26,46 @@ const IN_PLACE_MAX_MS: u64 = 6_000;
 pub const RESTART_ASKED: Scenario = Scenario {
     name: "postgres-restart-asked",
     what: "a parameter that needs a restart takes effect member by member, also a lower one; a declared extension is there",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: restart_asked,
+    ..Scenario::DEFAULT
 };
 
 /// The log that a replica needs is gone.
 pub const RECLONE: Scenario = Scenario {
     name: "postgres-reclone",
     what: "a replica whose log is gone on the leader copies it anew by itself",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: reclone,
+    ..Scenario::DEFAULT
 };
 
 /// The same for a leader, whose server waits for that log before it runs at all.
 pub const LATE_LEADER: Scenario = Scenario {
     name: "postgres-late-leader",
     what: "a leader that returns when the log it needs is gone copies the new one anew by itself",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: late_leader,
+    ..Scenario::DEFAULT
 };
 
 /// What it wrote while it was cut off is nobody's, and cannot be taken back.
 pub const REWIND_FAILED: Scenario = Scenario {
     name: "postgres-rewind-failed",
     what: "a leader that went apart from the others and cannot be rewound copies the new leader anew by itself",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: rewind_failed,
+    ..Scenario::DEFAULT
 };
 
 /// Nobody has to be there.
 pub const ROLLS_BACK: Scenario = Scenario {
     name: "postgres-rolls-back",
     what: "with `on_failure: rollback` an image that never becomes healthy is taken back by itself",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["postgres-broken"],
     runs: 3,
-    medians: &[],
     act: rolls_back,
+    ..Scenario::DEFAULT
 };
 
 /// What the server itself answers, over its own socket.

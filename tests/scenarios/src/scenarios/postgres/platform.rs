@@ -2,85 +2,65 @@
 
 use crate::image_sets;
 use crate::scenarios as s;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "up",
         what: "hosts, coordinators, agents, an app applied, status and logs",
         tier: Tier::Commit,
-        hosts: 3,
-        images: &[],
-        runs: 1,
-        medians: &[],
+        effect: Effect::Creates,
         act: s::install::bring_up::up,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "leader-killed-in-apply",
         what: "an apply goes on when the leading coordinator dies",
         tier: Tier::Commit,
-        hosts: 3,
-        images: &[],
-        runs: 1,
-        medians: &[],
         act: s::install::bring_up::leader_killed_in_apply,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "bootstrap",
         what: "PostgreSQL forms and all members stream",
         tier: Tier::Commit,
-        hosts: 3,
-        images: &[],
-        runs: 1,
-        medians: &[],
         act: s::postgres::bootstrap::bootstrap,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "audiences",
         what: "only declared audiences reach a port, on the same host and on another",
         tier: Tier::Commit,
-        hosts: 3,
-        images: &[],
-        runs: 1,
-        medians: &[],
         act: s::network::audiences::audiences,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "repair",
         what: "removed containers, networks, files and rules are back within 10 s",
         tier: Tier::Commit,
-        hosts: 3,
-        images: &[],
-        runs: 1,
-        medians: &[],
         act: s::hosts::drift::repair,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "private-registry",
         what: "an app's image is pulled with a login, updated under the same tag, and rolled back",
         tier: Tier::Commit,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
         act: s::apps::registry::private_registry,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "nft-flush",
         what: "every packet filter flushed at once under writes, then a firewall that drops what it does not know",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 5,
         medians: &[("back_s", 10.0)],
         act: s::network::firewall_flush::nft_flush,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "kill-primary",
         what: "the primary's container killed: gap, losses, who acted; then its host loses power, and is fenced",
         tier: Tier::Commit,
-        hosts: 3,
-        images: &[],
         runs: 10,
         medians: &[("rto_ms", 2_500.0)],
         act: |platform| {
@@ -88,137 +68,105 @@ pub const SCENARIOS: &[Scenario] = &[
             samples["power_loss"] = s::postgres::fenced::power_loss(platform)?;
             Ok(samples)
         },
+        ..Scenario::DEFAULT
     },
     super::connecting::SCENARIO,
     Scenario {
         name: "kill-primary-held",
         what: "the same with its restart made impossible",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 5,
         medians: &[("rto_ms", 2_500.0)],
         act: s::postgres::drills::kill_primary_held,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "kill-primary-alone",
         what: "killed while no standby streams: restarted in place, never released",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 5,
-        medians: &[],
         act: s::hosts::faults::kill_primary_alone,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "secret-rotate",
         what: "all passwords of PostgreSQL change under load, a coordinator dies in it; nobody is cut off",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
         act: s::security::rotate::postgres,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "postgres-tls",
         what: "clients check PostgreSQL's certificate; it changes under load, and TLS becomes a must, without a gap",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
         medians: &[("max_gap_ms", 500.0)],
         act: s::security::tls::postgres,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "ca-rotate",
         what: "the platform gets a new CA under load: no session ends, nothing is restarted, the old one's holders are refused",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
         medians: &[("took_ms", 60_000.0), ("max_gap_ms", 500.0)],
         act: s::security::ca::rotate,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "metrics",
         what: "exporters beside members of PostgreSQL, MariaDB and Redis: who reads them, what they show, and that nobody notices them",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::ENGINES,
         runs: 3,
-        medians: &[],
         act: s::all_engines::metrics::metrics,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "switchover",
         what: "the leading role moves by command",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 5,
         medians: &[("max_gap_ms", 3_000.0)],
         act: s::postgres::update::switchover,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "broken-image",
         what: "an image that never becomes healthy pauses the update; rollback works",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["postgres-broken"],
-        runs: 1,
-        medians: &[],
         act: s::postgres::update::broken_image,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "kill-host",
         what: "the primary's host loses power and returns",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 14,
         medians: &[("rto_ms", 25_000.0), ("streams_again_s", 60.0)],
         act: s::postgres::drills::kill_host,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "headless",
         what: "no coordinator: a replica killed, a host power-cycled, databases come back",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 5,
-        medians: &[],
         act: s::hosts::faults::headless,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "engine-frozen",
         what: "dockerd of the primary's host frozen: nothing moves, status says it",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 5,
-        medians: &[],
         act: s::hosts::faults::engine_frozen,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "partition",
         what: "the primary's host cut off: never two writers, nothing acknowledged is lost, and only the majority takes a change",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 20,
-        medians: &[],
         act: s::hosts::faults::partition,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "packet-loss",
         what: "a fifth of all packets between the hosts is lost for a minute: nobody is called down, no role moves, nothing is lost",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 5,
-        medians: &[],
         act: s::hosts::faults::packet_loss,
+        ..Scenario::DEFAULT
     },
     s::hosts::faults::LOSS_HALF,
     s::network::bad_links::BAD_LINKS,
@@ -252,30 +200,25 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "rolling-update",
         what: "a new image under load, the coordinators' leader killed in the middle",
         tier: Tier::Commit,
-        hosts: 3,
         images: &["postgres-before"],
         runs: 3,
         medians: &[("max_gap_ms", 3_000.0)],
         act: s::postgres::update::rolling_update,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "identity",
         what: "wrong tokens and certificates are refused and audited",
         tier: Tier::Commit,
-        hosts: 3,
-        images: &[],
-        runs: 1,
-        medians: &[],
         act: s::security::identity::identity,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "down",
         what: "nothing of ours is left",
         tier: Tier::Commit,
-        hosts: 3,
-        images: &[],
-        runs: 1,
-        medians: &[],
+        effect: Effect::Spends,
         act: s::install::bring_up::down,
+        ..Scenario::DEFAULT
     },
 ];

@@ -13,18 +13,17 @@ use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::hosts::replacement::wait_whole;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, connections};
 
 pub const LOST: Scenario = Scenario {
     name: "postgres-hosts-lost",
     what: "two of five hosts are permanently lost, with the primary and most of etcd: nothing is replaced or promoted before a confirmation, and then the service recovers",
-    tier: Tier::Full,
     hosts: 5,
-    images: &[],
     runs: 3,
-    medians: &[],
+    effect: Effect::Spends,
     act: lost,
+    ..Scenario::DEFAULT
 };
 
 const HEALTHY: Duration = Duration::from_secs(180);

@@ -10,17 +10,14 @@ use super::update::plan;
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "scheduled-drill",
     what: "a scheduled drill is skipped while its service is degraded, then runs, and its missed threshold is exported",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Changes,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const SOON: Duration = Duration::from_secs(90);

@@ -14,29 +14,23 @@ use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{LAST_WRITES, connections, judge_losses, judge_losses_within};
 
 pub const STRICT: Scenario = Scenario {
     name: "postgres-strict",
     what: "`synchronous_strict`: without a replica nothing is acknowledged, and writes go on with the first that is back",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: strict,
+    ..Scenario::DEFAULT
 };
 
 pub const ASYNCHRONOUS: Scenario = Scenario {
     name: "postgres-asynchronous",
     what: "`synchronous: false`: the leader is gone, no more is lost than the last two seconds of rows; another major version is refused",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: asynchronous,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(180);

@@ -14,7 +14,7 @@ use muster_testbed::Host;
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::partial_failures::site::{is_primary, settle};
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario, Tier};
 
 pub const SITE: Scenario = Scenario {
     name: "real-kernel",
@@ -23,9 +23,9 @@ pub const SITE: Scenario = Scenario {
     // The virtual machine has no time for a coordinator beside this site.
     hosts: 4,
     images: &["traefik", "backup", "backup-postgres-17"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: site::run,
+    ..Scenario::DEFAULT
 };
 
 pub const ENGINES: Scenario = Scenario {

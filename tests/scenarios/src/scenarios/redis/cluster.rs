@@ -17,7 +17,7 @@ use crate::scenarios::all_engines::members;
 use crate::scenarios::network::audiences::container;
 use crate::scenarios::postgres::update::paused;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::witnesses::Witnesses;
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses};
 
@@ -30,94 +30,81 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-create",
         what: "a Redis Cluster forms: masters on hosts of their own, no shard on one host",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 3,
-        medians: &[],
+        effect: Effect::Creates,
         act: create,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-kill-master",
         what: "a master's container killed: restarted in place",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 5,
         medians: &[("rto_ms", 8_500.0)],
         act: kill_master,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-kill-master-held",
         what: "the same with its restart held back: a replica is elected, also with `node_timeout: 2s`; masters spread again",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 5,
         medians: &[("rto_ms", 8_500.0), ("quick_rto_ms", 5_000.0)],
         act: kill_master_held,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-kill-host",
         what: "a master's host loses power and returns; masters spread again by themselves",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 5,
         medians: &[("rto_ms", 8_500.0)],
         act: kill_host,
+        ..Scenario::DEFAULT
     },
     crate::scenarios::all_engines::one_writer::REDIS_PARTITION,
     crate::scenarios::all_engines::one_writer::REDIS_PAUSED,
     Scenario {
         name: "redis-secret-rotate",
         what: "all passwords change under load: both are good until every member takes the new one",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 3,
-        medians: &[],
         act: crate::scenarios::security::rotate::redis,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-switchover",
         what: "a shard's master moves by command, stays there, and goes back by command",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 5,
         medians: &[("max_gap_ms", 500.0)],
         act: switchover,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-broken-image",
         what: "an image that never becomes healthy pauses the update; rollback works",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["redis-8", "redis-broken", "redis-next"],
         runs: 3,
-        medians: &[],
         act: broken_image,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-emptied-master",
         what: "a master that lost its data waits for an election: its replica keeps every key",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 3,
-        medians: &[],
         act: emptied_master,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-replicas",
         what: "one more replica for each shard under load, and one less again",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 3,
-        medians: &[],
         act: replicas,
+        ..Scenario::DEFAULT
     },
     super::interrupted_reshard::TORN,
     crate::scenarios::all_engines::confirmation::TAKEOVER,
@@ -127,23 +114,21 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-rolling-update",
         what: "a new image under load: replicas first, each master after it gave its role away",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 3,
         medians: &[("max_gap_ms", 500.0)],
         act: rolling_update,
+        ..Scenario::DEFAULT
     },
     // Those with more hosts come last, because each change of size creates a new platform.
     Scenario {
         name: "redis-reshard",
         what: "a fourth shard under load, the leading coordinator killed in the middle, and three shards again",
-        tier: Tier::Full,
         hosts: 4,
         images: image_sets::REDIS,
         runs: 3,
-        medians: &[],
         act: reshard,
+        ..Scenario::DEFAULT
     },
     members::REDIS_REPLACE,
 ];

@@ -14,7 +14,7 @@ use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::all_engines::unreachable_host::longest_since;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::witnesses::only_at;
 use crate::writer::{LAST_WRITES, WRITES_PER_SECOND, Writer, connections_of, judge_losses_within};
 
@@ -28,12 +28,11 @@ const ALONE_MS: u64 = 7_000 + 1_000;
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "redis-fenced",
     what: "`failover: automatic`: the primary's host is partitioned with a client; no operator acts, the loss is bounded, and the old primary returns as a replica",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::REDIS,
     runs: 3,
     medians: &[("max_gap_ms", 4_000.0)],
     act: fenced,
+    ..Scenario::DEFAULT
 }];
 
 /// A platform with the service, healthy.

@@ -13,7 +13,7 @@ use crate::clock::wait;
 use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 const DOCKER: Duration = Duration::from_secs(20);
 const WHOLE: Duration = Duration::from_secs(180);
@@ -25,12 +25,10 @@ const FIRST_SHARD: u32 = 5_461;
 pub const TORN: Scenario = Scenario {
     name: "redis-torn-slot",
     what: "a hash slot on its way when its source is lost: the platform brings its keys together again",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::REDIS,
     runs: 3,
-    medians: &[],
     act: torn,
+    ..Scenario::DEFAULT
 };
 
 /// A server, and how it is asked.

@@ -14,7 +14,7 @@ use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
 use crate::scenarios::postgres::update::paused;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::witnesses::Witnesses;
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses, judge_losses_within};
 
@@ -29,104 +29,87 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-replicated-kill",
         what: "the master's container killed: restarted in place, leads again",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 5,
-        medians: &[],
         act: kill,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-replicated-held",
         what: "the same with its restart held back: its stop is confirmed, the replica leads",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 5,
-        medians: &[],
         act: kill_held,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-replicated-switchover",
         what: "the role moves by command, and back",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 5,
         medians: &[("max_gap_ms", 2_000.0)],
         act: switchover,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-tls",
         what: "clients check Redis' certificate; it changes under load, and TLS becomes a must, without a gap",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 3,
         medians: &[("max_gap_ms", 500.0)],
         act: crate::scenarios::security::tls_direct::redis,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-replicated-update",
         what: "a new image under load: the replica, the role, the old master",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 3,
         medians: &[("max_gap_ms", 2_000.0)],
         act: rolling_update,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-replicated-broken",
         what: "an image that never becomes healthy pauses the update at the replica; rollback works",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["redis-8", "redis-broken", "redis-next"],
         runs: 3,
-        medians: &[],
         act: broken_image,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-min-replicas",
         what: "`min_replicas: 1`: without a replica writes are refused, and go on once one is back",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 3,
-        medians: &[],
         act: min_replicas,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-replicated-rotate",
         what: "all passwords change under load; open sessions stay",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 3,
-        medians: &[],
         act: |platform| {
             crate::scenarios::security::rotate::open_sessions(platform, "redis", &name(platform), None)
         },
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-replicated-dark",
         what: "the master's host is silent: nobody leads before an operator's word; the old master returns without coordinators and does no harm",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 3,
-        medians: &[],
         act: dark,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "redis-replicated-scale",
         what: "one more replica and one less again; the replica replaced on another host",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::REDIS,
         runs: 3,
-        medians: &[],
         act: scale,
+        ..Scenario::DEFAULT
     },
     crate::scenarios::all_engines::drills::REDIS_REPLICATED,
 ];

@@ -16,7 +16,7 @@ use crate::image_sets;
 use crate::platform::{Platform, exec};
 use crate::scenarios::network::audiences::container;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::{CA, Writer, connections_of, judge_losses, trust};
 
 const WHOLE: Duration = Duration::from_secs(240);
@@ -31,43 +31,37 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "s3-create",
         what: "S3 on three hosts from one file: a user writes, the default login is refused, and no server starts without a login",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::S3,
         runs: 3,
-        medians: &[],
+        effect: Effect::Creates,
         act: create,
+        ..Scenario::DEFAULT
     },
     crate::scenarios::all_engines::members::S3_REFUSALS,
     Scenario {
         name: "s3-kill-member",
         what: "one member's container is killed: gap, losses",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::S3,
         runs: 5,
         medians: &[("max_gap_ms", 1_000.0)],
         act: kill_member,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "s3-broken-image",
         what: "a server that ends at once pauses the update before any member is touched; rollback works",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["minio", "minio-broken", "minio-next"],
         runs: 3,
-        medians: &[],
         act: broken_image,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "s3-full-stop",
         what: "all members killed at once come back with every object",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::S3,
         runs: 3,
-        medians: &[],
         act: full_stop,
+        ..Scenario::DEFAULT
     },
     super::dead_host::COMPARED,
     super::sdk::SDK,
@@ -79,53 +73,46 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "s3-secret-rotate",
         what: "users' keys change without an interruption, the login of the deployment by one that is announced",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::S3,
         runs: 3,
-        medians: &[],
         act: crate::scenarios::security::rotate::s3,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "s3-heal",
         what: "a host away while objects are written, the other servers killed: healed before another host goes, nothing is lost",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::S3,
         runs: 3,
-        medians: &[],
         act: super::heal::heal,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "s3-tls",
         what: "clients check the certificate of S3's proxies; it changes under load, and TLS becomes a must, without a gap",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::S3,
         runs: 3,
         medians: &[("max_gap_ms", 500.0)],
         act: crate::scenarios::security::tls_direct::s3,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "s3-rolling-update",
         what: "another build of the server: two back to back, then the third, fewer than 1 % of requests fail",
-        tier: Tier::Full,
-        hosts: 3,
         images: image_sets::S3,
         runs: 3,
         medians: &[("failed_percent", 1.0)],
         act: rolling_update,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "s3-replace",
         what: "a lost member is replaced with an empty drive and healed, no other is started again; its old server, back without \
                coordinators, stores nothing",
-        tier: Tier::Full,
         hosts: 4,
         images: image_sets::S3,
         runs: 3,
-        medians: &[],
         act: replace,
+        ..Scenario::DEFAULT
     },
 ];
 

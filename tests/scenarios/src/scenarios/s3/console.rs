@@ -11,18 +11,16 @@ use crate::image_sets;
 use crate::platform::{Platform, exec};
 use crate::scenarios::all_engines::metrics::page;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{CA, connections_of};
 
 pub const CONSOLE: Scenario = Scenario {
     name: "s3-console",
     what: "the web console shows its login page through each proxy, and lets a declared user in and nobody else",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::S3,
     runs: 3,
-    medians: &[],
     act: console,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(180);

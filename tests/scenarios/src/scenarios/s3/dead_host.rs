@@ -12,18 +12,17 @@ use super::cluster::name;
 use crate::clock::{now_ms, wait};
 use crate::image_sets;
 use crate::platform::Platform;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const COMPARED: Scenario = Scenario {
     name: "s3-dark-compared",
     what: "a member's host loses power: writes and reads again within a second of *down*; the same with the others' agents stopped, so that nobody resets",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::S3,
     runs: 3,
     medians: &[("writes_after_down_ms", 1_000.0), ("reads_after_down_ms", 1_000.0)],
     act: compared,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(240);

@@ -11,18 +11,16 @@ use super::cluster::{Login, name, signed, spec};
 use crate::image_sets;
 use crate::platform::Platform;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const WIDE: Scenario = Scenario {
     name: "s3-wide",
     what: "beside the usual service one with two drives on each host, versions of objects and a policy of one's own: a host lost under writes",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::S3,
     runs: 3,
-    medians: &[],
     act: wide,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(240);

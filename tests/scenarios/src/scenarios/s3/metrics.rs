@@ -13,17 +13,15 @@ use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::all_engines::metrics::page;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const METRICS: Scenario = Scenario {
     name: "s3-metrics",
     what: "metrics of S3 turned on under load, read where they may be and nowhere else, and turned off",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::S3,
     runs: 3,
-    medians: &[],
     act: metrics,
+    ..Scenario::DEFAULT
 };
 
 const SOON: Duration = Duration::from_secs(30);

@@ -11,18 +11,17 @@ use super::cluster::{name, rolling_restart};
 use crate::clock::wait;
 use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{CA, connections_of};
 
 pub const SDK: Scenario = Scenario {
     name: "s3-sdk",
     what: "all members restarted one by one: few requests fail without retries, and a client with an SDK's default retries (boto3) sees no failed request",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::S3,
     runs: 3,
     medians: &[("without_retries_failed_percent", 1.0)],
     act: no_failures,
+    ..Scenario::DEFAULT
 };
 
 /// Debian's, not the one that somebody's PATH begins with: it has the SDK.

@@ -11,18 +11,16 @@ use super::cluster::{Login, name, wait_whole};
 use crate::clock::now_ms;
 use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::CA;
 
 pub const TRANSFERS: Scenario = Scenario {
     name: "s3-transfers",
     what: "a host loses power during slow uploads and downloads: those through the other servers complete with the right content",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::S3,
     runs: 3,
-    medians: &[],
     act: transfers,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(240);

@@ -11,17 +11,14 @@ use crate::connects::listener_in_network_of;
 use crate::platform::Platform;
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const AUDIT: Scenario = Scenario {
     name: "audit-exposure",
     what: "`audit exposure` is clean; somebody listens on a host's public address: exit 1, host and port named; clean again without",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: audit,
+    ..Scenario::DEFAULT
 };
 
 /// Docker's own port without TLS: among those that are tried unasked, and nobody declares it.

@@ -16,18 +16,16 @@ use crate::image_sets;
 use crate::platform::{Platform, exec};
 use crate::scenarios::all_engines::platform;
 use crate::scenarios::control_plane::recovery::all_starts;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const ALL_ENGINES: Scenario = Scenario {
     name: "all-engines-ca-rotate",
     what: "the CA is rotated with every engine written to at once: nothing restarts, no session ends",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::ENGINES,
     runs: 3,
-    medians: &[],
     act: all_engines,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(180);

@@ -16,7 +16,7 @@ use crate::scenarios::control_plane::recovery::{UNIT, WHOLE, all_starts, end, th
 use crate::scenarios::hosts::partial_faults::{called_down, databases, wait_well};
 use crate::scenarios::install::uninstall::{join, scale};
 use crate::scenarios::network::dead_host::went_down;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{judge_losses, trust};
 
 /// On a platform of their own: a key that had many certificates lately is given no more for a while.
@@ -24,22 +24,16 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "certificates-renew",
         what: "certificates that live for 90 s: every agent and coordinator renews its own again and again under writes, no session ends, no container restarts",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
         act: renew,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "host-revoke",
         what: "the key of a host with a replica is taken back: its agent is cut off within 2 s and for good, its containers run on; wiped, it joins and serves again",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
         act: revoke,
+        ..Scenario::DEFAULT
     },
 ];
 

@@ -17,17 +17,14 @@ use crate::connects::{from_network_of, listener_in};
 use crate::platform::Platform;
 use crate::scenarios::hosts::replacement::wait_whole;
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const INSIDE: Scenario = Scenario {
     name: "inside",
     what: "from inside of containers: no rights but the declared, no socket or disk of the host, no kernel setting, no core dump, no way out but the declared",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: inside,
+    ..Scenario::DEFAULT
 };
 
 const WHOLE: Duration = Duration::from_secs(180);

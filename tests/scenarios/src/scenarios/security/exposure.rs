@@ -20,17 +20,16 @@ use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::all_engines::platform::{spec, wait_whole};
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const EXPOSURE: Scenario = Scenario {
     name: "exposure",
     what: "from clients in every network, every port that anybody listens on and ports at random, at every member and host: only declared ones answer",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::ENGINES,
     runs: 3,
     medians: &[("wrong", 0.0)],
     act: exposure,
+    ..Scenario::DEFAULT
 };
 
 /// Networks, and whether members in them may open connections that leave the network.

@@ -12,29 +12,24 @@ use crate::scenarios::mariadb::cluster;
 use crate::scenarios::network::audiences::container;
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{CA, Writer, judge_losses, trust};
 
 pub const POSTGRES: Scenario = Scenario {
     name: "postgres-user-left",
     what: "a user taken out of the file is cut off and refused; back in the file, it goes on with all its rows",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
     runs: 3,
-    medians: &[],
     act: of_postgres,
+    ..Scenario::DEFAULT
 };
 
 pub const MARIADB: Scenario = Scenario {
     name: "mariadb-user-left",
     what: "the same; and a table that Galera would not replicate is refused",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::MARIADB,
     runs: 3,
-    medians: &[],
     act: of_mariadb,
+    ..Scenario::DEFAULT
 };
 
 const USER: &str = "guest";

@@ -24,17 +24,16 @@ use crate::image_sets;
 use crate::needles::{Needles, parts};
 use crate::platform::{Platform, exec};
 use crate::scenarios::all_engines::platform::wait_whole;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const CANARY: Scenario = Scenario {
     name: "canary-secrets",
     what: "every password and key looked for in containers' settings, processes, logs, state, disks and answers: nowhere but where it must be",
-    tier: Tier::Full,
-    hosts: 3,
     images: image_sets::ENGINES,
     runs: 3,
     medians: &[("found", 0.0)],
     act: canary_secrets,
+    ..Scenario::DEFAULT
 };
 
 /// Fewer would prove little.

@@ -15,7 +15,7 @@ use crate::scenarios::network::audiences;
 use crate::scenarios::redis::replicated;
 use crate::scenarios::s3::cluster;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 use crate::writer::{CA, Writer, connections_of, judge_losses};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -31,12 +31,11 @@ const WATCH: Duration = Duration::from_secs(4);
 pub const CLUSTER: &[Scenario] = &[Scenario {
     name: "redis-tls-cluster",
     what: "clients of a Valkey cluster check certificates, those of its redirects too; TLS becomes a must",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["valkey"],
     runs: 3,
     medians: &[("max_gap_ms", 500.0)],
     act: valkey,
+    ..Scenario::DEFAULT
 }];
 
 /// A service, and how its clients are told apart.

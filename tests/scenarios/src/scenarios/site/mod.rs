@@ -18,78 +18,62 @@ use muster_testbed::Host;
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "entry-dns",
         what: "BIND's records follow the gateways and leave foreign ones alone; DNS-01 issues a wildcard; apps reach the public name; route options work",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["traefik"],
         runs: 3,
-        medians: &[],
         act: entry::run,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "entry-ipv6",
         what: "over IPv6, a visitor gets the site with an ACME certificate and under its own address; AAAA records follow health",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["traefik"],
         runs: 3,
-        medians: &[],
+        effect: Effect::Spends,
         act: ipv6::run,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "true-health",
         what: "an unusable floating address, flushed firewall rules, warnings, less memory than Redis holds, and health before any report",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["mariadb-11", "redis-8", "traefik"],
-        runs: 1,
-        medians: &[],
         act: health::run,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "volume-move",
         what: "replace and drain move a shared volume without loss, and one command fails over to its standby",
         tier: Tier::Commit,
-        hosts: 3,
-        images: &[],
         runs: 3,
-        medians: &[],
         act: volumes::run,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "standby-upkeep",
         what: "freezes leave an app ready; maintenance moves it; a move sends no holes; a lost host with a full disk costs at most 5 s of writes",
-        tier: Tier::Full,
-        hosts: 3,
-        images: &[],
-        runs: 1,
-        medians: &[],
         act: standby::run,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "site-floating",
         what: "imported WordPress and SQLite apps on a floating address survive the loss of each host, and a partition",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["mariadb-11", "traefik", "wordpress"],
-        runs: 1,
         medians: &[("longest_gap_s", 15.0)],
         act: imported::on_floating_address,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "site-dns",
         what: "the same site survives them behind managed DNS records with a TTL of 5 s",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["mariadb-11", "traefik", "wordpress"],
-        runs: 1,
         medians: &[("longest_gap_s", 20.0)],
         act: imported::by_dns,
+        ..Scenario::DEFAULT
     },
 ];
 

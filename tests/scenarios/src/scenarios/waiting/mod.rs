@@ -12,17 +12,16 @@ use self::site::{Site, Store};
 use crate::cases;
 use crate::clock::now_ms;
 use crate::scenarios::install::tutorial;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "repair-or-wait",
     what: "shared faults move nothing, an outage waits for the last host, and a takeover loses only what cannot be reached",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["traefik", "backup", "backup-postgres-17"],
     runs: 3,
-    medians: &[],
+    effect: Effect::Spends,
     act: |platform| tutorial::with_app(platform, run),
+    ..Scenario::DEFAULT
 }];
 
 /// The most that a lost host may cost, in milliseconds of writes.

@@ -11,17 +11,15 @@ use crate::clock::step;
 use crate::platform::Platform;
 use crate::scenarios::apps::deploy::project::Project;
 use crate::scenarios::backups::repository::Repository;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "database-work",
     what: "a database is moved in through a failover, masked clones are refreshed, a migration is rehearsed, and `muster top` finds the slow query",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-postgres-17", "backup-mariadb-11", "mariadb-11", "postgres"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const CASES: &str = "activity.postgres activity.mariadb clones.postgres clones.mariadb rehearsal.migration \

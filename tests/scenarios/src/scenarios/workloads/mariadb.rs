@@ -11,17 +11,14 @@ use serde_json::{Value, json};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "mariadb-owner",
     what: "an owner's rights, time zones, collations, the read port and a full server on MariaDB 11.8, and the guide to moving in",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["mariadb-11"],
-    runs: 1,
-    medians: &[],
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const GUIDE: &str = include_str!("../../../../../docs/guides/move-mariadb.md");

@@ -8,19 +8,17 @@ use serde_json::{Value, json};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 const SOON: Duration = Duration::from_secs(180);
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "pooled-switchover",
     what: "pgbench through the pool, without retries, sees no error in switchovers and a rolling restart",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["pgbouncer"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 /// Starts a pgbench with lasting connections and one that connects for each transaction. SIGALRM ends them with a report.

@@ -10,17 +10,14 @@ use serde_json::{Value, json};
 use crate::clock::step;
 use crate::platform::Platform;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "postgres-owner",
     what: "an owner's rights, locales, extensions and parallel joins on PostgreSQL 17, and the guide to moving in",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["haproxy"],
-    runs: 1,
-    medians: &[],
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const GUIDE: &str = include_str!("../../../../../docs/guides/move-postgres.md");

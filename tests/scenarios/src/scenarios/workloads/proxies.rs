@@ -15,28 +15,24 @@ use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::network::audiences::container;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "proxy-sessions-redis-postgres",
         what: "sessions outlast a long script, a stalled Patroni, replica lag and a reload, and end at a failover",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["drivers", "haproxy", "redis-8"],
-        runs: 1,
-        medians: &[],
+        effect: Effect::Spends,
         act: redis_and_postgres,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "proxy-sessions-mariadb-s3",
         what: "sessions outlast a stalled writer, a desynced member and a frozen S3 peer, and end at a switchover",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["drivers", "mariadb-11", "minio"],
-        runs: 1,
-        medians: &[],
+        effect: Effect::Spends,
         act: mariadb_and_s3,
+        ..Scenario::DEFAULT
     },
 ];
 

@@ -8,17 +8,15 @@ use serde_json::{Value, json};
 use crate::clock::step;
 use crate::platform::Platform;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "read-only-root",
     what: "nginx cannot start on a read-only root, the error names `tmpfs`, and with it nginx serves",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["nginx"],
     runs: 3,
-    medians: &[],
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 fn spec(platform: &Platform, tmpfs: &str) -> String {

@@ -10,7 +10,7 @@ use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 const SOON: Duration = Duration::from_secs(180);
 const SUMMARY: &str = "SELECT count(*), sum(id) FROM orders";
@@ -18,12 +18,10 @@ const SUMMARY: &str = "SELECT count(*), sum(id) FROM orders";
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "logical-replication",
     what: "a subscriber that is behind or ahead misses no row across failovers; the pool follows; slots are bounded",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["pgbouncer"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 /// The subscriber is an ordinary PostgreSQL server that runs as an app.

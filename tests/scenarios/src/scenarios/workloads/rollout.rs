@@ -12,17 +12,14 @@ use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::platform::refusal::{Refusal, failed};
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "rejected-settings",
     what: "a rejected setting touches no member, one that fails later is taken back, and failing containers show why",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["mariadb-11", "redis-next"],
-    runs: 1,
-    medians: &[],
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const SOON: Duration = Duration::from_secs(90);

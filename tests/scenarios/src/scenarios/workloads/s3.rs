@@ -14,17 +14,15 @@ use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::gateway::https::Client;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "s3-owner",
     what: "a public bucket, the requests of boto3, rclone, restic and a registry, and the guide to moving in",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["minio", "traefik"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const GUIDE: &str = include_str!("../../../../../docs/guides/move-s3.md");

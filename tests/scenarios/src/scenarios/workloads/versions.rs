@@ -10,7 +10,7 @@ use crate::scenarios::all_engines::members::runs_version;
 use crate::scenarios::all_engines::platform::{end, wait_whole, writers};
 use crate::scenarios::postgres::drills;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 const SERVICE: &str = "db";
 
@@ -27,7 +27,7 @@ const fn scenario(
     act: fn(&Platform) -> Result<Value>,
 ) -> Scenario {
     let what = "this version is created, loses its primary and then a host, and is updated; no acknowledged write is lost";
-    Scenario { name, what, runs: 3, tier: Tier::Full, hosts: 3, images, medians: &[], act }
+    Scenario { name, what, runs: 3, images, act, ..Scenario::DEFAULT }
 }
 
 pub const SCENARIOS: &[Scenario] = &[

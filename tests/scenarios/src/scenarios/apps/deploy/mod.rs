@@ -14,50 +14,40 @@ use self::project::{Project, SERVE, SOON};
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "deploy",
         what: "deploys survive apply, a failed one is rolled back, rollbacks keep restrictions, and a deployer is confined",
         tier: Tier::Commit,
-        hosts: 3,
         images: &["traefik"],
-        runs: 1,
-        medians: &[],
         act: run,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "deploy-small-disk",
         what: "deploys that together exceed Docker's disk all succeed, and the previous version can still return",
-        tier: Tier::Full,
         hosts: 1,
-        images: &[],
-        runs: 1,
-        medians: &[],
+        effect: Effect::Spends,
         act: small_disk,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "deploy-faults",
         what: "exit codes hold for slow stops, crash loops and concurrent deploys; images survive a prune, and stay private",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["traefik"],
-        runs: 1,
-        medians: &[],
         act: |platform| {
             project::run_cases(platform, &[rollouts::CASES, images::CASES, builders::CASES].concat())
         },
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "deploy-migrations",
         what: "a killed migration's statement ends with it, in PostgreSQL, through its pool and in MariaDB, or is reported",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["mariadb-11", "pgbouncer"],
-        runs: 1,
-        medians: &[],
         act: |platform| project::run_cases(platform, migrations::CASES),
+        ..Scenario::DEFAULT
     },
 ];
 

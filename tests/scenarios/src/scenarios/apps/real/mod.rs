@@ -12,17 +12,15 @@ use serde_json::{Value, json};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::gateway::pebble::Pebble;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "compose-apps",
     what: "Miniflux, WordPress and nginx run from imported Compose files behind HTTPS, also after their databases fail over",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["mariadb", "miniflux", "nginx", "postgres", "traefik", "wordpress"],
     runs: 3,
-    medians: &[],
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 /// The first is the example of the README.

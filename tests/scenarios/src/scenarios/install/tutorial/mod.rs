@@ -24,17 +24,15 @@ use crate::scenarios::backups::commands;
 use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::gateway::pebble::Pebble;
 use crate::scenarios::security::bundle;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const TUTORIAL: Scenario = Scenario {
     name: "tutorial",
     what: "the tutorial's commands take an app through domain, database, deploy, a lost host, backup and restore; then all hosts are lost",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["backup", "backup-postgres-17", "traefik"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: |platform| with_app(platform, rest),
+    ..Scenario::DEFAULT
 };
 
 pub const DEPLOYS: Scenario = Scenario {

@@ -19,13 +19,11 @@ use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::security::rotate::untouched;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "monitoring",
     what: "every target is up and every dashboard has data; a healthy platform sends no alert, and a lost host the right ones",
-    tier: Tier::Full,
-    hosts: 3,
     images: &[
         "alertmanager",
         "exporters",
@@ -36,9 +34,9 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
         "traefik",
         "victoria-logs",
     ],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 /// The length of the period without alerts, in seconds.

@@ -17,38 +17,30 @@ use self::loss::Outage;
 use self::session::{ADMIN_URL, Admin, Visitor};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "sso",
         what: "Chromium logs in to a protected app; the realm follows the spec and keeps other users; logins survive a lost host",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["keycloak", "minio", "oauth2-proxy", "traefik"],
-        runs: 1,
-        medians: &[],
         act: run,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "sso-access",
         what: "login pages obey their route; no app receives the session cookie; what leaves the spec loses its access",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["keycloak", "oauth2-proxy", "traefik"],
-        runs: 1,
-        medians: &[],
         act: access::run,
+        ..Scenario::DEFAULT
     },
     Scenario {
         name: "sso-issuer",
         what: "an app in two networks discovers the public issuer on its own host, and redeems a login there",
-        tier: Tier::Full,
-        hosts: 3,
         images: &["keycloak", "oauth2-proxy", "traefik", "wordpress"],
-        runs: 1,
-        medians: &[],
+        effect: Effect::Spends,
         act: issuer::run,
+        ..Scenario::DEFAULT
     },
 ];
 

@@ -19,29 +19,24 @@ use self::tool::{Control, Error, Tool};
 use crate::clock::{now_ms, step, wait};
 use crate::platform::Platform;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const PGBENCH: &[Scenario] = &[Scenario {
     name: "pgbench-load",
     what: "pgbench on 2 GB for 10 minutes, through a replica's replacement and a rolling update",
-    tier: Tier::Full,
-    hosts: 3,
-    images: &[],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: |platform| run(platform, &pgbench::PGBENCH),
+    ..Scenario::DEFAULT
 }];
 
 pub const SYSBENCH: &[Scenario] = &[Scenario {
     name: "sysbench-load",
     what: "sysbench on Galera for 10 minutes, through a member's replacement and a rolling update",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["mariadb-11"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: |platform| run(platform, &sysbench::SYSBENCH),
+    ..Scenario::DEFAULT
 }];
 
 const SERVICE: &str = "bank";

@@ -15,17 +15,15 @@ use self::session::{Session, Tunnel};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::platform::refusal::field_refused;
-use crate::suite::{Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "redis-workloads",
     what: "Redis 8: users' commands, parameters, long scripts, client limits, cluster TLS and the guide to moving in",
-    tier: Tier::Full,
-    hosts: 3,
     images: &["redis", "redis-8"],
-    runs: 1,
-    medians: &[],
+    effect: Effect::Spends,
     act: run,
+    ..Scenario::DEFAULT
 }];
 
 const SOON: Duration = Duration::from_secs(180);
