@@ -193,7 +193,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("muster-coordinator: {error:#}");
-            // 78: the systemd unit does not start it again.
+            // The systemd unit does not restart after exit code 78.
             if error.is::<run::Final>() { ExitCode::from(78) } else { ExitCode::FAILURE }
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use muster_consensus::{Consensus, Member, Status};
 use muster_model::view::CoordinatorView;
 
-/// Where the leader listens, if one is known.
+/// The leader's address, if a leader is known.
 #[must_use]
 pub fn leader_endpoint(consensus: &Consensus) -> Option<String> {
     let status = consensus.status();
@@ -14,16 +14,16 @@ pub fn leader_endpoint(consensus: &Consensus) -> Option<String> {
     status.members.iter().find(|member| member.node.id == leader).map(|member| member.node.endpoint.clone())
 }
 
-/// Where all coordinators listen.
+/// The addresses of all coordinators.
 #[must_use]
 pub fn endpoints(consensus: &Consensus) -> Vec<String> {
     consensus.status().members.into_iter().map(|member| member.node.endpoint).collect()
 }
 
-/// Silence after which a member counts as unreachable, as long as the leader does not know better.
+/// A member that has not responded to the leader for this long counts as unreachable.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// Whether the leader hears of a member; absent = this node does not know.
+/// Whether a member has responded recently. Only the leader knows this about other members; a follower returns `None`.
 #[must_use]
 pub fn reachable(status: &Status, member: &Member) -> Option<bool> {
     if member.node.id == status.node {
@@ -32,8 +32,8 @@ pub fn reachable(status: &Status, member: &Member) -> Option<bool> {
     status.am_leader.then(|| member.heard.is_some_and(|ago| ago < SILENCE))
 }
 
-/// Whom a member can follow that refuses this leader's key, since it was away when this one joined: of those that joined
-/// before and answer, the first. Absent = nobody, or this node does not lead.
+/// Selects a leader for the member with the key `behind`, which rejects this leader's key because it was offline when this
+/// leader joined: the oldest reachable voter that joined earlier. `None` if there is none, or on a follower.
 #[must_use]
 pub fn elder(status: &Status, behind: &str) -> Option<u64> {
     let is_member = status.members.iter().any(|member| member.node.key == behind);
@@ -42,8 +42,8 @@ pub fn elder(status: &Status, behind: &str) -> Option<u64> {
     elders.map(|member| member.node.id).min().filter(|_| is_member)
 }
 
-/// Who leads next if this leader should not and only these can. Nobody if they are no majority by themselves:
-/// they could agree on nothing.
+/// Selects the next leader among the reachable, synced voters in `able`. `None` unless they form a quorum without this node,
+/// because they could not commit anything otherwise.
 #[must_use]
 pub fn successor(status: &Status, able: &[u64]) -> Option<u64> {
     let voters = status.members.iter().filter(|member| member.voter);
@@ -71,10 +71,10 @@ pub fn views(consensus: &Consensus) -> Vec<CoordinatorView> {
     status.members.iter().map(view).collect()
 }
 
-/// Why a coordinator cannot be taken out; absent = it can. Only the leader knows enough to be asked.
+/// The reason why a coordinator cannot be removed, if any. `status` must be the leader's.
 ///
-/// `greeted` answered this very moment. That they were heard of lately is not enough: a change of the membership counts
-/// from its beginning, so one that died a second ago could never be outvoted again.
+/// `greeted` are the members that responded just now. A recent heartbeat is not enough: a membership change takes effect
+/// before it commits, so a voter that died a second ago could leave the group permanently without a quorum.
 #[must_use]
 pub fn removal_refusal(status: &Status, node: u64, greeted: &BTreeSet<u64>) -> Option<String> {
     let answers = |member: &Member| {
@@ -105,7 +105,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A group in which the first one leads; `Some` = answers.
+    /// A group led by its first member. Each tuple is (is a voter, milliseconds since its last response).
     pub fn status(members: &[(bool, Option<u64>)]) -> Status {
         let member = |(at, (voter, heard)): (usize, &(bool, Option<u64>))| Member {
             node: Node { id: at as u64 + 1, endpoint: format!("h{}:1", at + 1), key: format!("k{}", at + 1) },

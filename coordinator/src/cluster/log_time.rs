@@ -12,13 +12,13 @@ use tokio::sync::watch;
 
 use crate::cluster::replica::Replica;
 
-/// The machine's wall clock, but never behind the log: where a leader's clock was ahead, time runs on from there instead of
-/// standing still until everybody's clock has caught up. Then no deadline would pass, and no pause end.
+/// The wall clock, but never behind the log. If an earlier leader's clock was ahead, time advances from its last entry by
+/// the monotonic clock. Freezing until the wall clock catches up would stall every deadline and delay.
 #[derive(Clone)]
 pub struct LogTime {
     clock: SharedClock,
     replica: Replica,
-    /// A time of the log that was ahead, and the monotonic clock at that moment.
+    /// The last log timestamp that was ahead of this clock, and the monotonic time at which it was seen.
     ahead: Arc<Mutex<(u64, Duration)>>,
     outages: Arc<Mutex<Outages>>,
 }
@@ -30,13 +30,11 @@ impl fmt::Debug for LogTime {
 }
 
 impl LogTime {
-    /// The time of this replica's log.
     #[must_use]
     pub fn new(clock: SharedClock, replica: Replica) -> Self {
         Self { clock, replica, ahead: Arc::default(), outages: Arc::default() }
     }
 
-    /// Now.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         let seen = self.replica.at().0;
@@ -50,8 +48,8 @@ impl LogTime {
         Timestamp(now.max(seen))
     }
 
-    /// Looks at every entry when it is applied, also where nobody asks for the time: looked at later, one that was ahead would
-    /// seem to be of just now, and what is to happen in a quarter of an hour to be over for the others.
+    /// Samples the log's time whenever an entry is applied. Otherwise a timestamp that is ahead would count from when it is
+    /// first read, and this node's time would lag the others': a deadline that it sets could already have passed for them.
     pub async fn follow(self, mut applied: watch::Receiver<u64>) {
         while applied.changed().await.is_ok() {
             let _ = self.now();
@@ -59,7 +57,7 @@ impl LogTime {
         }
     }
 
-    /// [`Outages::corrected`], for a leadership that began at this time and by this monotonic clock.
+    /// Calls [`Outages::corrected`] with the log time and the monotonic time at which this node became the leader.
     #[must_use]
     pub fn corrected(&self, state: &State, (at, clock): (Timestamp, Duration)) -> Option<State> {
         self.outages().corrected(state, (at, clock.into()))
@@ -100,7 +98,7 @@ mod tests {
     async fn a_host_is_down_for_as_long_as_that_was_seen_here_although_the_logs_time_jumped() {
         let (clock, mut replica) = (Arc::new(ManualClock::new(1_000)), Replica::default());
         let time = LogTime::new(Arc::clone(&clock) as SharedClock, replica.clone());
-        // It is down until its agent beats for the first time.
+        // A new host is down until its first heartbeat.
         let host = HostRegistration {
             id: HostId::new("0000000000000001").unwrap(),
             name: Name::new("vps-1").unwrap(),

@@ -27,25 +27,24 @@ use crate::rpc::identity::PROGRAM;
 use pause::Pause;
 use unreached::Unreached;
 
-/// Between two looks.
 const LOOK: Duration = Duration::from_secs(2);
-/// Longest wait for one coordinator.
+/// Timeout of a `Hello` to one coordinator.
 pub const WAIT: Duration = Duration::from_millis(1_200);
-/// Longest wait for another leader.
+/// Timeout of a leadership transfer.
 const HANDOVER: Duration = Duration::from_secs(6);
 
-/// What a coordinator answered.
+/// The result of sending `Hello` to a coordinator.
 #[derive(Debug)]
 pub enum Answered {
     /// Its reply, and the findings in it.
     Hello(Box<HelloReply>, Findings),
-    /// It says that our certificate was revoked.
+    /// The peer rejected this node's certificate as revoked.
     Revoked,
-    /// Nothing, or nothing that counts.
+    /// No response, or any other error.
     Nothing,
 }
 
-/// Asks the coordinator with this key.
+/// Sends a plain `Hello` to the coordinator with this key.
 pub async fn hello(endpoint: &str, key: &str, tls: &Tls) -> Answered {
     check(endpoint, key, tls, &Checks::default(), WAIT).await
 }
@@ -94,10 +93,10 @@ async fn greet(
     }
 }
 
-/// Before anything is served: nobody answers at our address with our key, unless the directory is used twice.
+/// Checks at startup that no other process runs from a copy of this data directory.
 ///
 /// # Errors
-/// Somebody does.
+/// A process with this node's key responds at the advertised address.
 pub async fn refuse_double(home: &DataDir, node: &NodeFile, tls: &Tls) -> Result<()> {
     let key = home.key()?.digest().to_string();
     if let Answered::Hello(..) = hello(&node.advertise.to_string(), &key, tls).await {
@@ -118,7 +117,7 @@ fn double(home: &DataDir, node: &NodeFile) -> String {
     )
 }
 
-/// Said in the log when the address that others use is none of this machine's. Behind a translation that is right.
+/// Warns if the advertised address is not local. This is not an error, because it is normal behind NAT.
 pub fn warn_of_foreign_address(node: &NodeFile) {
     if UdpSocket::bind((node.advertise.ip(), 0)).is_err() {
         tracing::warn!(
@@ -129,12 +128,12 @@ pub fn warn_of_foreign_address(node: &NodeFile) {
     }
 }
 
-/// How this process ceases to be a coordinator.
+/// Why this process must stop acting as a coordinator.
 #[derive(Debug)]
 pub enum Lost {
-    /// It was taken out, or its certificate was revoked.
+    /// It was removed, or its certificate was revoked.
     Removed(String),
-    /// It must not go on as it is.
+    /// Its address differs from the membership, or another process has its identity.
     Unfit(String),
 }
 
@@ -205,8 +204,8 @@ async fn look(
     Ok(None)
 }
 
-/// Greets another coordinator as a leader, which also asks whether that one can connect to it, and makes way
-/// if too many cannot: agents and operators look for the leader at the same address.
+/// Sends a leader's `Hello`, which has the peer connect back. Transfers leadership if a majority cannot, because agents and
+/// operators use the same address.
 async fn ask_the_way(
     node: &NodeFile,
     endpoint: &str,
@@ -214,7 +213,7 @@ async fn ask_the_way(
     parts: &Parts,
     unreached: &mut Unreached,
 ) -> Answered {
-    // The other one tries for as long as `WAIT`.
+    // The peer's connection attempt takes up to `WAIT`.
     let checks = Checks { reachability: true, ..Checks::default() };
     let answer = check(endpoint, key, &parts.tls, &checks, WAIT * 2).await;
     if let Answered::Hello(_, findings) = &answer
@@ -233,7 +232,7 @@ async fn ask_the_way(
             next,
             "transferring leadership: this coordinator is unreachable at its advertised address"
         );
-        // The next leader cannot connect to this one either, so it may not be heard of here.
+        // The new leader cannot connect to this node either, so a successful transfer may go unconfirmed.
         if let Err(error) = parts.consensus.transfer_leader(Some(next), HANDOVER).await {
             tracing::info!(
                 %error,
@@ -245,7 +244,7 @@ async fn ask_the_way(
     answer
 }
 
-/// A member that does not know our key cannot follow us, and would never learn it while we lead.
+/// Transfers leadership because a member does not know this node's key, and cannot learn it while it rejects the leader.
 async fn give_way(endpoint: &str, key: &str, parts: &Parts, pause: &mut Pause) {
     let elder = group::elder(&parts.consensus.status(), key);
     let Some(elder) = elder.filter(|_| pause.is_over(parts.clock.monotonic())) else { return };
@@ -265,20 +264,21 @@ async fn give_way(endpoint: &str, key: &str, parts: &Parts, pause: &mut Pause) {
     }
 }
 
-/// While the CA is rotated, a coordinator refuses keys that it does not know, and one that is behind does not know the newest.
-/// The others' word against it would not do: those that a recovery left behind greet each other, too.
+/// Whether a peer rejects this node's key as unknown rather than revoked. During a CA rotation unknown keys are rejected,
+/// and a lagging peer lacks the newest. Acceptance by other peers proves nothing: coordinators that a recovery excluded
+/// still accept each other.
 async fn never_heard(home: &DataDir, endpoint: &str, key: &str, parts: &Parts) -> Result<bool> {
     let (trust, pins) = (Arc::clone(parts.tls.trust()), Arc::clone(parts.tls.pins()));
     let nobody = Tls::new(None, trust, pins, Arc::clone(&parts.clock));
     let checks = Checks { key_digest: Some(home.key()?.digest().to_string()), ..Checks::default() };
     Ok(match check(endpoint, key, &nobody, &checks, WAIT).await {
         Answered::Hello(_, findings) => findings.key_unknown,
-        // Asked again soon.
+        // Inconclusive; the next poll tries again.
         Answered::Revoked | Answered::Nothing => true,
     })
 }
 
-/// Those of the group, and those that were known at the last start: one that was away for long knows only the latter.
+/// The addresses and keys of the peers in the Raft membership and in the node file, since either can be out of date.
 fn others(node: &NodeFile, consensus: &Consensus) -> Vec<(String, String)> {
     let present = consensus.status().members.into_iter().map(|m| (m.node.id, m.node.endpoint, m.node.key));
     let before = node.known.iter().map(|k| (k.node, k.endpoint.clone(), k.key_digest.clone()));

@@ -9,19 +9,19 @@ use muster_core::state::format::encode_command;
 
 use crate::cluster::replica::{Outcome, Replica};
 
-/// Longest wait for one entry.
+/// Timeout of one proposal.
 pub const WITHIN: Duration = Duration::from_secs(8);
 
-/// Why a change did not happen, or may not have.
+/// Why a change failed, or has an unknown outcome.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
-    /// The entry was agreed on and had no effect.
+    /// The entry was committed, but the state machine rejected it.
     #[error(transparent)]
     Rejected(#[from] Rejected),
-    /// It was not agreed on, or that is not known.
+    /// The entry was not committed, or its outcome is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The reply cannot be read: another version leads.
+    /// The reply cannot be decoded, because the leader runs another version.
     #[error("cannot decode the leader's response: {0}")]
     Answer(String),
 }
@@ -34,13 +34,12 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// Through this node.
     #[must_use]
     pub const fn new(consensus: Consensus, replica: Replica) -> Self {
         Self { consensus, replica }
     }
 
-    /// Agrees on a command and applies it.
+    /// Commits a command and returns the result of applying it.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -48,8 +47,8 @@ impl Proposer {
         answer(&self.consensus.propose(self.entry(command), WITHIN).await?)
     }
 
-    /// The same, but only if this node leads and knows everything that was acknowledged before; `None` means
-    /// that it does not, and nothing was proposed.
+    /// Like [`Self::propose`], but never forwards. Returns `None` without proposing, unless this node is the leader and has
+    /// applied all acknowledged entries.
     pub async fn propose_as_leader(&self, command: &Command) -> Option<Result<Reply, ChangeError>> {
         let applied = self.consensus.propose_as_leader(self.entry(command), WITHIN).await?;
         Some(applied.map_err(ChangeError::from).and_then(|applied| answer(&applied)))

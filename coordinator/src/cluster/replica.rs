@@ -13,17 +13,15 @@ use muster_model::ids::LogIndex;
 use muster_model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// What an entry answered, as it travels back to the proposer.
+/// The result of applying an entry, as sent to its proposer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It took effect.
     Done(Reply),
-    /// It had none.
     Rejected(Rejected),
 }
 
-/// Shared by the machine and all readers. A reader holds the `Arc` only while it reads.
+/// The state, shared by Raft's state machine and all readers. Readers should drop their `Arc` promptly, to avoid copies.
 #[derive(Debug, Clone, Default)]
 pub struct Replica {
     state: Arc<Mutex<Arc<State>>>,
@@ -68,7 +66,7 @@ impl StateMachine for Replica {
         let command = decode_command(payload).map_err(|error| format!("{:#}", anyhow::Error::new(error)))?;
         let mut state = self.lock();
         let meta = LogMeta { index: LogIndex(index), at: Timestamp(at_ms) };
-        // Copies the tables only if a reader still holds the state before.
+        // Clones the state only if a reader still holds the previous version.
         let outcome = match apply(Arc::make_mut(&mut state), &command, meta) {
             Ok(reply) => Outcome::Done(reply),
             Err(rejected) => Outcome::Rejected(rejected),

@@ -1,8 +1,7 @@
 //! The wall clock, without large steps that the majority of coordinators did not make.
 //!
-//! What is done by a clock that is far ahead stays when it is right again: the log's time never goes back, and certificates
-//! are renewed with a first day that has not come. A step may also be the right one, after a pause of the machine or a boot
-//! without the time; only the others can tell.
+//! A clock that jumps far ahead does lasting damage: the log's time never decreases, and renewed certificates are not yet
+//! valid. But a step can also be a correction, after a suspension or a boot with an unset clock, so the peers decide.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,9 +17,9 @@ use crate::cluster::checks::Checks;
 use crate::cluster::membership::{Answered, WAIT, check};
 use crate::lifecycle::run::Parts;
 
-/// Longest step that is followed at once: what is signed after it is still believed by clocks that are a little late.
+/// The largest step accepted without confirmation. Certificates signed after it are still valid on a clock five minutes
+/// slow.
 const STEP_MAX_MS: u64 = (BACKDATED.as_secs() - 300) * 1_000;
-/// Between two looks.
 const LOOK: Duration = Duration::from_secs(2);
 
 /// Both clocks of the machine at one moment.
@@ -35,7 +34,7 @@ impl Reading {
         Self { wall_ms: clock.now_ms(), monotonic: clock.monotonic() }
     }
 
-    /// What the wall clock would say at a later reading if nobody had set it.
+    /// The wall time expected at a later reading if the clock was not stepped.
     fn run_on(self, later: Self) -> u64 {
         self.wall_ms.saturating_add(Millis::from(later.monotonic.saturating_sub(self.monotonic)).0)
     }
@@ -45,7 +44,7 @@ impl Reading {
     }
 }
 
-/// After a long step of the machine's wall clock it runs on from before that, by the monotonic one.
+/// A clock that ignores large steps of the system clock, and advances by the monotonic clock instead.
 #[derive(Debug)]
 pub struct FilteredClock {
     machine: SharedClock,
@@ -53,7 +52,7 @@ pub struct FilteredClock {
 }
 
 impl FilteredClock {
-    /// It begins with whatever the machine says.
+    /// Accepts the system clock's current time as correct.
     #[must_use]
     pub fn new(machine: SharedClock) -> Self {
         Self { believed: Mutex::new(Reading::of(machine.as_ref())), machine }
@@ -65,7 +64,7 @@ impl FilteredClock {
         wall_ms.abs_diff(self.machine.now_ms()) <= STEP_MAX_MS
     }
 
-    /// What the machine says, if that is not believed.
+    /// The system clock's reading, if it is being ignored.
     fn doubted(&self) -> Option<Reading> {
         let (believed, now) = (self.believed(), Reading::of(self.machine.as_ref()));
         (!believed.fits(now)).then_some(now)
@@ -91,7 +90,7 @@ impl Clock for FilteredClock {
     }
 }
 
-/// Starts the task that asks the others about long steps.
+/// Starts the task that has the peers confirm large steps.
 pub fn start(parts: &Parts) {
     let (parts, stop) = (parts.clone(), parts.tasks.token());
     parts.tasks.clone().spawn("clock", OnError::Log, async move {
@@ -122,9 +121,9 @@ async fn watch(parts: &Parts) {
     }
 }
 
-/// Of those that vote, and this one. One that is alone has nobody to ask.
+/// Whether a majority of the voters, counting this node, confirms a reading. Always true for a single coordinator.
 async fn most_agree(parts: &Parts, reading: Reading) -> bool {
-    // By the new time: by one that was far behind, no certificate has begun yet.
+    // TLS uses the new time: if the old one was far behind, no certificate is valid by it yet.
     let (trust, pins) = (Arc::clone(parts.tls.trust()), Arc::clone(parts.tls.pins()));
     let tls = Tls::new(None, trust, pins, Arc::clone(&parts.steady.machine));
     let status = parts.consensus.status();

@@ -26,9 +26,7 @@ const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Where a floating address should be. Its JSON form is the body of a webhook request.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Assignment {
-    /// The platform.
     pub platform: Name,
-    /// The gateway.
     pub gateway: Name,
     /// The floating address.
     pub address: Ipv4Addr,

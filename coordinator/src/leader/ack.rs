@@ -12,12 +12,12 @@ use muster_proto::agents::{Ack, DownHost, to_agent};
 
 use crate::cluster::group;
 
-/// Beats between two lists of images: ten seconds.
+/// Heartbeats between two lists of images to retain: ten seconds.
 const IMAGES_EVERY: u64 = 20;
-/// Longest list.
+/// The most images in one list.
 const IMAGES_MAX: usize = 1_000;
 
-/// The answer to beat `sequence` of this host; 0 = to none.
+/// The response to a host's heartbeat. `sequence` is 0 for an unsolicited message.
 #[must_use]
 pub fn ack(consensus: &Consensus, state: &State, host: &HostId, sequence: u64) -> to_agent::Message {
     to_agent::Message::Ack(Ack {
@@ -31,7 +31,7 @@ pub fn ack(consensus: &Consensus, state: &State, host: &HostId, sequence: u64) -
     })
 }
 
-/// The other hosts that are down. Whether they are dark too each agent finds out for itself.
+/// The other hosts that are down. Each agent checks for itself whether they are also unreachable.
 fn down_hosts(state: &State, asking: &HostId) -> Vec<DownHost> {
     let down = state.hosts.iter().filter(|(id, host)| *id != asking && !host.is_up());
     let said = down.map(|(id, host)| {
@@ -46,7 +46,7 @@ fn down_hosts(state: &State, asking: &HostId) -> Vec<DownHost> {
     said.collect()
 }
 
-/// Agents take away what is not on it: of a list that is too long they get nothing, and take nothing away.
+/// Agents prune images that are not listed, so the list must not be truncated. An empty list prunes nothing.
 fn whole(list: BTreeSet<String>) -> Vec<String> {
     if list.len() > IMAGES_MAX { Vec::new() } else { list.into_iter().collect() }
 }

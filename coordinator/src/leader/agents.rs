@@ -36,10 +36,10 @@ impl Leader {
         let incarnation = state.platform.as_ref().map_or(0, |platform| platform.incarnation);
         let plans = LazyCell::new(|| Plans::of(&state));
         for (host, session) in self.parts.sessions.views() {
-            // A host that the state does not know as up is in another boot, or was just heard of: it waits.
+            // Wait until the state has recorded this run of the agent.
             let row = state.hosts.get(&host);
             let row = row.filter(|row| row.is_attended() && row.boot.as_ref() == Some(&session.boot));
-            // What was sent is not put together once more only to see that: plans are long.
+            // Compare generations first, because building a plan is expensive.
             if row.is_none_or(|row| session.sent == Generation { incarnation, counter: row.plan_counter }) {
                 continue;
             }
@@ -55,7 +55,7 @@ impl Leader {
         }
     }
 
-    /// Absent = a secret cannot be opened: the plan is not sent, and the log says why.
+    /// A plan with its decrypted secrets. Logs an error and returns `None` if one cannot be decrypted.
     fn update(&self, state: &State, host: &HostId, plan: &HostPlan) -> Option<PlanUpdate> {
         let mut secrets = HashMap::new();
         let mut names = secret_names(plan);

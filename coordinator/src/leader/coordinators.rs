@@ -1,5 +1,5 @@
-//! Gives coordinators that joined a vote, once they have caught up; always so that the number of votes is odd. Finishes what
-//! another leader left half done. Lets another one lead when the disk is full here.
+//! Maintains the Raft group: promotes synced learners while keeping the number of voters odd, completes interrupted
+//! membership changes, and transfers leadership when this node's disk is full.
 
 use std::time::Duration;
 
@@ -9,13 +9,12 @@ use super::Leader;
 use crate::cluster::group::{self, reachable};
 use crate::cluster::membership::{Answered, hello};
 
-/// Between two looks.
 const LOOK: Duration = Duration::from_millis(500);
-/// Longest wait for a change of the group.
+/// Timeout of a membership change or leadership transfer.
 const WITHIN: Duration = Duration::from_secs(10);
-/// Entries that a learner may be behind.
+/// The most entries by which a learner may lag and still be promoted.
 const BEHIND_MAX: u64 = 50;
-/// Between two tries to let another one lead.
+/// Minimum time between attempts to transfer leadership.
 const GIVE_WAY_EVERY: Duration = Duration::from_secs(60);
 
 impl Leader {
@@ -36,7 +35,8 @@ impl Leader {
         }
     }
 
-    /// Whether a change of the votes is half done. Seen twice, its leader is gone: whoever makes one does both steps at once.
+    /// Completes a joint configuration that the previous poll has also `seen`: both steps normally follow each other at
+    /// once, so the change was interrupted. Returns `seen` for the next poll.
     async fn finish_change(&self, seen: bool) -> bool {
         let consensus = &self.parts.consensus;
         if !consensus.is_half_changed() || !seen {
@@ -49,8 +49,8 @@ impl Leader {
         false
     }
 
-    /// Without room for more log every change is refused here, while others may have some. Returns since when this one leads;
-    /// a try that led nowhere counts as a new beginning.
+    /// Transfers leadership if the disk is full, because this leader then rejects every change. Takes and returns the time
+    /// of the election or of the last attempt.
     async fn give_way(&self, since: Duration) -> Duration {
         let (consensus, now) = (&self.parts.consensus, self.parts.clock.monotonic());
         if !consensus.status().disk_full || now.saturating_sub(since) < GIVE_WAY_EVERY {
@@ -73,16 +73,17 @@ impl Leader {
     }
 }
 
-/// Who leads next if there is no room for more log here. Nobody if too few have room: here at least a change
-/// is refused at once.
+/// The next leader if this node's disk is full. `None` if no quorum has free space: this leader at least rejects changes
+/// immediately.
 fn successor(status: &Status, roomy: &[u64]) -> Option<u64> {
     group::successor(status, roomy).filter(|_| status.disk_full)
 }
 
-/// Two votes are worse than one: either loss stops the platform. So an even one waits for its partner.
+/// The learners to promote so that the number of voters is odd. Two voters are worse than one: losing either loses the
+/// quorum.
 fn to_promote(status: &Status) -> Vec<u64> {
     let caught_up = |m: &Member| m.matched.is_some_and(|index| index + BEHIND_MAX >= status.last_log);
-    // One that died keeps what it had caught up with.
+    // A dead learner can still appear to be caught up.
     let is_ready = |m: &&Member| !m.voter && caught_up(m) && reachable(status, m) == Some(true);
     let ready: Vec<u64> = status.members.iter().filter(is_ready).map(|member| member.node.id).collect();
     let voters = status.members.iter().filter(|member| member.voter).count();
@@ -96,7 +97,7 @@ mod tests {
     use super::*;
     use muster_consensus::Node;
 
-    /// Each with its vote, the last entry that it has, and for how many seconds it was silent.
+    /// Each tuple is (is a voter, matched index, seconds since its last response).
     fn status(members: &[(bool, u64, u64)]) -> Status {
         let member = |(at, (voter, matched, silent)): (usize, &(bool, u64, u64))| Member {
             node: Node { id: at as u64 + 1, endpoint: String::new(), key: String::new() },

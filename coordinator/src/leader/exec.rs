@@ -8,16 +8,16 @@ use muster_proto::agents::{ProgramInput, ProgramOutput, TunnelFrame};
 use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
 
-/// The way to a program.
+/// The streams to and from a command that an agent runs.
 #[derive(Debug)]
 pub struct ExecStreams {
-    /// Its output, then its end.
+    /// The command's output, then its exit status.
     pub from: Streaming<ProgramOutput>,
-    /// Its input.
+    /// The command's input.
     pub to: mpsc::Sender<ProgramInput>,
 }
 
-/// The way to the agent's end of a tunnel.
+/// The streams to and from the agent's end of a tunnel.
 #[derive(Debug)]
 pub struct TunnelStreams {
     /// The agent's frames.
@@ -37,7 +37,7 @@ struct Table<T> {
     waited: BTreeMap<u64, (HostId, oneshot::Sender<T>)>,
 }
 
-/// All that were asked for and have not called back.
+/// Requests for which an agent has yet to call back.
 #[derive(Debug)]
 pub struct Callbacks<T>(Arc<Mutex<Table<T>>>);
 
@@ -53,12 +53,12 @@ impl<T> Clone for Callbacks<T> {
     }
 }
 
-/// One of them; forgotten when this is dropped.
+/// A pending callback. Dropping it cancels the registration.
 #[derive(Debug)]
 pub struct Expected<T> {
-    /// By which the agent names it.
+    /// The ID that the agent quotes when it calls back.
     pub number: u64,
-    /// The way to it.
+    /// Receives the agent's streams.
     pub line: oneshot::Receiver<T>,
     callbacks: Callbacks<T>,
 }
@@ -74,7 +74,7 @@ impl<T> Callbacks<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A host's agent is about to be asked for one.
+    /// Registers a callback. Call it before sending the request to the agent.
     #[must_use]
     pub fn expect(&self, host: &HostId) -> Expected<T> {
         let (to, line) = oneshot::channel();
@@ -85,7 +85,7 @@ impl<T> Callbacks<T> {
         Expected { number, line, callbacks: self.clone() }
     }
 
-    /// An agent called. False = nobody waits for this call of this host.
+    /// Delivers an agent's callback. Returns `false` if none with this ID is expected from this host.
     #[must_use]
     pub fn arrived(&self, host: &HostId, number: u64, line: T) -> bool {
         let mut table = self.table();

@@ -1,4 +1,4 @@
-//! Tells agents of images that operators push.
+//! Offers pushed images to agents.
 
 use muster_model::ids::HostId;
 use muster_proto::agents::to_agent;
@@ -11,7 +11,7 @@ impl Leader {
         loop {
             let connected: Vec<HostId> = self.parts.sessions.views().into_keys().collect();
             for (host, offer) in self.parts.pushes.due(&connected, self.parts.clock.monotonic()) {
-                // If the session has ended just now it is said again later.
+                // If the session has just ended, the offer is repeated later.
                 let _ = self.parts.sessions.send(&host, to_agent::Message::Image(offer));
             }
             tokio::time::timeout(TICK, self.parts.pushes.changed()).await.ok();

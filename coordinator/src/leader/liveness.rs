@@ -1,4 +1,4 @@
-//! Feeds beats to the core's tracker and proposes what it concludes. Beats themselves never enter Raft.
+//! Feeds heartbeats to the core's tracker and proposes the resulting transitions. Heartbeats are never written to Raft.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,17 +15,17 @@ use super::Leader;
 use crate::leader::ack::ack;
 use crate::leader::sessions::Sessions;
 
-/// Between two looks; adds at most this much to the time until a host counts as down.
+/// Adds at most this much to the time needed to detect that a host is down.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// Shortest time between two checks, however many heartbeats arrive.
 const SPACING: Duration = Duration::from_millis(5);
 
-/// The tracker of this node's present leadership, for views; empty while it does not lead.
+/// The leader's liveness tracker, shared with views. Empty on a follower.
 #[derive(Debug, Clone, Default)]
 pub struct Heard(Arc<Mutex<Option<Tracker>>>);
 
-/// The monotonic clock as the tracker wants it: a jump of the wall clock takes no host down.
+/// The monotonic clock as a timestamp, so that a step of the wall clock marks no host as down.
 fn monotonic(clock: &SharedClock) -> Timestamp {
     Timestamp(Millis::from(clock.monotonic()).0)
 }
@@ -35,7 +35,7 @@ impl Heard {
         act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// How a host is shown; absent = this node does not lead.
+    /// A host's liveness for display; `None` on a follower.
     #[must_use]
     pub fn shown(&self, state: &State, host: &HostId, clock: &SharedClock) -> Option<Liveness> {
         self.with(|tracker| tracker.as_ref().map(|tracker| tracker.shown(state, host, monotonic(clock))))
@@ -46,7 +46,7 @@ impl Heard {
         self.with(|tracker| tracker.as_ref()?.with_suspects(state, monotonic(clock)))
     }
 
-    /// Forgets everything: the leadership is over.
+    /// Discards the tracker when leadership changes.
     pub fn clear(&self) {
         self.with(|tracker| *tracker = None);
     }
@@ -101,11 +101,11 @@ impl Leader {
         }
     }
 
-    /// Before the next beat: until they know, clients wait for a host that is dark.
+    /// Sends the list of down hosts without waiting for heartbeats: until agents have it, clients hang on unreachable hosts.
     fn tell_who_is_down(&self) {
         let state = self.parts.replica.state();
         for host in self.parts.sessions.views().into_keys() {
-            // Who has no session any more asks when it has a new one.
+            // A disconnected agent gets the list with its next heartbeat.
             let _ = self.parts.sessions.send(&host, ack(&self.parts.consensus, &state, &host, 0));
         }
     }

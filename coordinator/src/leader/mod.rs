@@ -1,7 +1,7 @@
-//! What only the leader does. It all lives inside [`Leader`], and ends with its leadership.
+//! The leader's duties. They all run inside [`Leader`] and stop when leadership is lost.
 //!
-//! A leader that was cut off or stood still believes for a moment that it still leads. What it proposes then
-//! is neither agreed on nor passed on to the next leader, so nothing here needs to know better.
+//! A partitioned or frozen leader briefly continues after it was replaced. Its proposals are then neither committed nor
+//! forwarded to the new leader, so the duties need not detect this.
 
 pub mod ack;
 mod agents;
@@ -40,10 +40,10 @@ use crate::cluster::group;
 use crate::cluster::proposer::ChangeError;
 use crate::lifecycle::run::Parts;
 
-/// Between two looks when nothing happens.
+/// The polling interval while nothing changes.
 const TICK: Duration = Duration::from_millis(250);
 
-/// A coordinator while it leads.
+/// A coordinator during one term as the leader.
 pub struct Leader {
     parts: Parts,
     /// Held while an exported image is in the spool. Two exports of one image would share its file.
@@ -51,13 +51,12 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Leads with these parts.
     #[must_use]
     pub const fn new(parts: Parts) -> Self {
         Self { parts, exporting: Mutex::const_new(()) }
     }
 
-    /// Leads until the leadership is lost.
+    /// Runs the duties until `lost` resolves, then closes the agents' sessions.
     pub async fn lead_until(self, lost: impl Future<Output = ()>) {
         let duties = Box::pin(self.duties());
         tokio::select! {
@@ -69,7 +68,7 @@ impl Leader {
     }
 
     async fn duties(&self) {
-        // What the leaders before agreed on must be applied before anything is decided or any agent welcomed.
+        // Entries of earlier terms must be applied before deciding anything or accepting agents.
         self.parts.consensus.wait_to_lead().await;
         self.parts.sessions.open();
         tokio::join!(
@@ -92,12 +91,12 @@ impl Leader {
         );
     }
 
-    /// The time for decisions: never before what was decided already.
+    /// The time for decisions, which is never before the last log entry.
     fn now(&self) -> Timestamp {
         self.parts.time.now()
     }
 
-    /// Proposes something of the platform's own. False = it was not agreed on; the next look decides again.
+    /// Proposes an internal command and returns whether it took effect. If not, the caller's next poll decides again.
     async fn propose(&self, what: CommandKind) -> bool {
         self.propose_command(&Command::internal(what)).await
     }
@@ -121,7 +120,7 @@ impl Leader {
     }
 }
 
-/// Waits until this leadership is over. The next one may be this node's, too: others led meanwhile, and agents were theirs.
+/// Waits until this term of leadership ends. Re-election counts too: agents may have followed another leader in between.
 pub async fn ended(leadership: &mut watch::Receiver<Leadership>, this: Leadership) {
     drop(leadership.wait_for(|now| *now != this).await);
 }

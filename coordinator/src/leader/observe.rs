@@ -1,4 +1,4 @@
-//! Proposes what agents' reports change; what they mean is the core's decision.
+//! Proposes the state changes that the core derives from agents' reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use muster_model::observed::Report;
 use super::{Leader, TICK};
 use crate::leader::sessions::SessionView;
 
-/// Reports that arrive within this span share one look.
+/// Reports that arrive within this time are processed together.
 const GATHER: Duration = Duration::from_millis(50);
 /// The same while a host is down: a failover may be waiting for the report.
 const GATHER_IN_OUTAGE: Duration = Duration::from_millis(2);
 
 impl Leader {
-    /// A rotation of the CA waits for the word of every agent.
+    /// Records that an agent has switched to the new CA. A rotation waits for every agent.
     async fn note_ca(&self, host: &HostId, session: &SessionView, ca: &str) {
         let follower = CaFollower::Host(host.clone());
         if session.ca == ca && self.parts.replica.state().ca_waits_for().contains(&follower) {

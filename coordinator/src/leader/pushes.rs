@@ -9,42 +9,42 @@ use muster_model::image::{PushHostView, PushState, PushView};
 use muster_proto::agents::{ImageBuild, ImageOffer};
 use tokio::sync::Notify;
 
-/// Hosts that fetch at the same time: bounds what the coordinator holds in memory and sends at once.
+/// Concurrent downloads by hosts. Bounds the coordinator's memory and bandwidth.
 pub const AT_ONCE: usize = 4;
 /// Pushes that are remembered, and those of one owner that are under way.
 const REMEMBERED: usize = 32;
 const UNDER_WAY: usize = 2;
-/// A question without an answer is asked again.
+/// The time after which an unanswered offer is repeated.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
-/// A host that fetches, without a word for so long, is told again.
+/// The offer is repeated to a downloading host that has been silent for this long.
 const TELL_AGAIN: Duration = Duration::from_secs(15);
-/// The engine takes long to load.
+/// The same for a host that is loading the image, which can take Docker a long time.
 const LOADING: Duration = Duration::from_secs(60);
-/// A host without a session is waited for so long: after a change of leader all come back.
+/// How long to wait for a disconnected host. All agents must reconnect after an election.
 const ABSENT: Duration = Duration::from_secs(15);
-/// A host that is connected and not busy with another image answers within this: one of an older version never does.
+/// A connected, idle host fails if it does not respond within this time. Older agents never respond.
 const MUTE: Duration = Duration::from_secs(120);
-/// An operator's program that was not heard of for so long is gone.
+/// A client that has been silent for this long is considered gone.
 const IDLE: Duration = Duration::from_secs(120);
 /// An upload that is silent for so long holds up no other transfer. Pipelines are often cancelled.
 const STALLED: Duration = Duration::from_secs(5);
-/// Results are kept so long.
+/// How long the result of a push is kept.
 const RESULTS: Duration = Duration::from_secs(600);
 
-/// What is to be brought where.
+/// A request to distribute an archive to hosts.
 #[derive(Debug, Clone)]
 pub struct Order {
     /// Digest of the archive.
     pub sha256: String,
-    /// Its bytes.
+    /// Size of the archive, in bytes.
     pub size: u64,
-    /// What is in it.
+    /// Names of the images in the archive.
     pub names: Vec<String>,
-    /// Ids that an engine may give it.
+    /// The image IDs that Docker may assign to them.
     pub ids: Vec<String>,
-    /// Where to.
+    /// The destinations.
     pub hosts: Vec<(HostId, Name)>,
-    /// Given up after so long.
+    /// The time after which the push fails.
     pub deadline: Duration,
     /// What hosts do with the archive.
     pub purpose: Purpose,
@@ -89,9 +89,9 @@ struct Progress {
     state: PushState,
     bytes: u64,
     text: String,
-    /// Since when it could answer: it is connected, and at work with no image.
+    /// Since when the host has been connected and not busy with an image.
     free: Duration,
-    /// The last word of it, or to it.
+    /// The time of the last message from or to the host.
     last: Option<Duration>,
     /// When it last had a session.
     seen: Duration,
@@ -100,17 +100,17 @@ struct Progress {
 #[derive(Debug)]
 struct Push {
     order: Order,
-    /// The whole archive is here, and is what it should be.
+    /// The archive is complete and its digest is verified.
     ready: bool,
     /// The leader has yet to take the archive for itself.
     is_awaited: bool,
     gives_up: Duration,
-    /// When its operator was last heard of.
+    /// The time of the client's last request.
     heard: Duration,
     hosts: BTreeMap<HostId, Progress>,
 }
 
-/// All of them; cheap to clone.
+/// The current and recent pushes, by archive digest; cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Pushes {
     all: Arc<Mutex<BTreeMap<String, Push>>>,
@@ -244,7 +244,7 @@ impl Pushes {
             .collect()
     }
 
-    /// Size of an archive that is expected; absent = none of this digest.
+    /// The size of the archive with this digest, if its upload is still expected.
     #[must_use]
     pub fn expected(&self, sha256: &str, now: Duration) -> Option<u64> {
         let mut all = self.all();
@@ -260,7 +260,7 @@ impl Pushes {
         self.all().get(sha256).is_some_and(from_host)
     }
 
-    /// All of an archive is here; `right` = it has its digest.
+    /// Records that an archive is complete, and whether its digest matched.
     pub fn arrived(&self, sha256: &str, right: bool) {
         if let Some(push) = self.all().get_mut(sha256) {
             push.ready = right;
@@ -291,12 +291,12 @@ impl Pushes {
         true
     }
 
-    /// What a host says. The last word stays the last.
+    /// Records the state that a host reports. A final state never changes.
     pub fn answered(&self, host: &HostId, sha256: &str, state: PushState, text: &str, now: Duration) {
         let mut all = self.all();
         let Some(progress) = all.get_mut(sha256).and_then(|push| push.hosts.get_mut(host)) else { return };
         let asks_only = matches!(state, PushState::Asked | PushState::Receiving);
-        // An answer to an older question does not give a turn back.
+        // A late response to an earlier offer must not release the host's download slot.
         let late = state == PushState::Wanted && progress.state != PushState::Asked;
         if progress.state.is_final() || asks_only || late {
             return;
@@ -307,7 +307,7 @@ impl Pushes {
         progress.last = Some(now);
     }
 
-    /// What to say to whom now, among the hosts with a session.
+    /// The offers to send now to the connected hosts.
     #[must_use]
     pub fn due(&self, connected: &[HostId], now: Duration) -> Vec<(HostId, ImageOffer)> {
         let mut all = self.all();
@@ -368,31 +368,31 @@ impl Pushes {
         said
     }
 
-    /// Another leadership begins: agents need a moment until they are here.
+    /// Restarts the hosts' timeouts after an election, to give agents time to reconnect.
     pub fn leads(&self, now: Duration) {
         let mut all = self.all();
         all.values_mut().flat_map(|push| push.hosts.values_mut()).for_each(|host| host.seen = now);
     }
 
-    /// Forgets what is long over; archives that nobody needs any more. A part of one is kept for a push that
-    /// goes on with it, until nobody has for long.
+    /// Drops expired results, and returns the digests of complete archives that are no longer needed. Partial archives stay
+    /// until the spool expires them, so that a later push can resume.
     #[must_use]
     pub fn over(&self, now: Duration) -> Vec<String> {
         let mut all = self.all();
-        // A leader of before asks nobody any more, and still has the archives.
+        // A former leader no longer calls `due`, but must still expire its archives.
         all.values_mut().for_each(|push| push.give_up_late(now));
         all.retain(|_, push| now.saturating_sub(push.heard) < RESULTS || !push.is_over());
         let over = all.values().filter(|push| push.ready && push.is_over());
         over.map(|push| push.order.sha256.clone()).collect()
     }
 
-    /// Digests of those that are under way.
+    /// The digests of the pushes in progress.
     #[must_use]
     pub fn under_way(&self) -> Vec<String> {
         self.all().values().filter(|push| !push.is_over()).map(|push| push.order.sha256.clone()).collect()
     }
 
-    /// One of them, for its operator; `received` = bytes that are here.
+    /// The progress of a push, for its client. `received` is the number of bytes uploaded so far.
     #[must_use]
     pub fn view(&self, sha256: &str, received: u64, now: Duration) -> Option<PushView> {
         let mut all = self.all();
@@ -432,21 +432,22 @@ fn admit(all: &BTreeMap<String, Push>, order: &Order, now: Duration) -> Result<(
     }
 }
 
-/// Hosts that are at work with some image.
+/// The hosts that are downloading or loading an image.
 fn busy(all: &BTreeMap<String, Push>) -> BTreeSet<HostId> {
     let at_work = |host: &Progress| matches!(host.state, PushState::Receiving | PushState::Loading);
     let hosts = all.values().flat_map(|push| &push.hosts);
     hosts.filter(|(_, host)| at_work(host)).map(|(id, _)| id.clone()).collect()
 }
 
-/// What a host is told now: whether it can fetch. Absent = nothing. A host that stays away is given up.
+/// `Some(may_download)` if an offer is due for this host. Marks a host that stays disconnected as failed.
 fn next_word(host: &mut Progress, here: bool, ready: bool, turns: usize, now: Duration) -> Option<bool> {
     match host.state {
         PushState::Asked if now.saturating_sub(host.seen) >= ABSENT => {
             host.fail("its agent is not connected: push again when it reconnects");
             None
         }
-        // Else it would keep its turn, and its operator waiting, until the deadline. Before it can fetch, nobody waits for it.
+        // Otherwise it would hold its download slot and the client until the deadline. It blocks nothing before the archive
+        // is ready.
         PushState::Wanted | PushState::Receiving | PushState::Loading
             if ready && now.saturating_sub(host.seen) >= MUTE && host.quiet_for(MUTE, now) =>
         {

@@ -1,4 +1,4 @@
-//! A push from its beginning to its end, by a clock of the test's own.
+//! Tests of a push's lifecycle, with simulated time.
 
 use super::*;
 

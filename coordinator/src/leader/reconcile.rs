@@ -1,4 +1,4 @@
-//! Runs the core's reconcilers after every change and on a tick, and makes the secrets that they miss.
+//! Runs the core's reconcilers after every change and on a tick, and generates missing secrets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +18,9 @@ use tokio::time::Instant;
 
 use super::{Leader, TICK};
 
-/// Rounds after which it pauses although there is still something to do: a reconciler that never agrees with itself
-/// must not take the whole processor.
+/// Consecutive busy rounds before a forced pause, so that a reconciler that never converges cannot monopolize the CPU.
 const ROUNDS_MAX: u32 = 200;
-/// After a look that found nothing the next one is at least so much later: entries that come one after the
-/// other share one, and whoever waits for them has the processor.
+/// The minimum delay after an idle round. It batches consecutive entries, and leaves the CPU to their proposers.
 const BREATH: Duration = Duration::from_millis(2);
 /// An agent's report can change a plan while it is being published.
 const PUBLISH_ATTEMPTS: u32 = 3;
@@ -51,7 +49,6 @@ impl Leader {
             if !busy {
                 let rested = Instant::now() + BREATH;
                 let tick = tick(&self.parts.replica.state(), self.now());
-                // Either something changed or time passed; both mean: look again.
                 tokio::select! {
                     Ok(()) = applied.changed() => tokio::time::sleep_until(rested).await,
                     () = tokio::time::sleep(tick) => {}
@@ -60,8 +57,8 @@ impl Leader {
         }
     }
 
-    /// One round. True = something was agreed on. `settled` is the entry after which nothing was found: until the next one,
-    /// only time can give it something to do.
+    /// Runs one round and returns whether a command took effect. `settled` is the index at which the last round was idle:
+    /// until it changes, only the passage of time can create work.
     async fn step(&self, settled: &mut Option<LogIndex>, began: (Timestamp, Duration)) -> bool {
         let state = self.doubted(self.parts.replica.state(), began);
         let again = *settled == Some(state.index);
@@ -103,10 +100,13 @@ impl Leader {
         }
     }
 
-    /// Hosts that were down when this leadership began may have come back while nobody led, and their agents need a
-    /// moment to say so: until then they are as if they had gone down just now. Afterwards they are down for as long as
-    /// this coordinator saw it: its clock may be ahead of the last leader's. For the same reason members begin anew to be as
-    /// they are. Nor does an operation fail for its deadline at once.
+    /// The state as the reconcilers should see it, with suspect hosts marked and timers adjusted for the election at
+    /// `began`.
+    ///
+    /// A down host may have returned while there was no leader, so it counts as down only since the election until its agent
+    /// has had time to reconnect. After that it counts as down for as long as this node has observed, because this clock may
+    /// be ahead of the previous leader's. For the same reason, members' timers restart and operations' deadlines are
+    /// extended.
     fn doubted(&self, state: Arc<State>, began: (Timestamp, Duration)) -> Arc<State> {
         let (at, since) = began;
         let state = self.parts.heard.with_suspects(&state, &self.parts.clock).map_or(state, Arc::new);
@@ -128,7 +128,7 @@ impl Leader {
             return false;
         }
         let authority = &self.parts.authority;
-        // They say how long they are good by this clock, whatever the log's time is.
+        // Certificate validity follows the wall clock, not the log's time.
         let certificates = needed_certificates(&state, Timestamp(self.parts.clock.now_ms()));
         let passwords = needed_secrets(&state).into_iter().filter(|name| !is_certificate(&state, name));
         let made: Vec<_> = certificates
@@ -186,14 +186,14 @@ fn is_urgent(command: &Command) -> bool {
     }
 }
 
-/// A plan whose content was changed by what was agreed on before it in the same round: it would never be sent,
-/// and the next round publishes the right one.
+/// Whether this command publishes a plan that an earlier command of the round has changed. That plan would never be sent,
+/// and the next round publishes the current one.
 fn is_outdated(state: &State, command: &Command) -> bool {
     let CommandKind::PublishPlan { host, hash, .. } = &command.what else { return false };
     Plans::of(state).content_hash(host).as_ref() != Some(hash)
 }
 
-/// A refused entry is an applied one: without a pause the log would be written at the speed of the disk.
+/// Pauses if no proposal took effect. Rejected commands are log entries too, and would otherwise be written at disk speed.
 async fn pause_if_refused(tried: bool, busy: bool) {
     if tried && !busy {
         tokio::time::sleep(TICK).await;

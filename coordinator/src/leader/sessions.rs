@@ -18,9 +18,9 @@ use tokio::sync::{Notify, mpsc, watch};
 pub use clones::AgentRun;
 use clones::Clones;
 
-/// Messages that wait for a slow agent before its session is given up.
+/// Messages queued for a slow agent before its session is closed.
 const QUEUE: usize = 64;
-/// Bytes of a member's output that wait for a slow reader: the longest past that an agent sends, with what each chunk costs.
+/// Bytes of log output buffered for a slow reader: the largest backlog that an agent sends, plus the overhead per chunk.
 const WAITING_MAX: usize = 12 << 20;
 const CHUNK_COST: usize = 256;
 /// Silent hosts that are read from one heartbeat: as many as a platform can have.
@@ -36,10 +36,10 @@ struct Session {
     /// The hosts that do not respond to its pings; absent before its first heartbeat.
     silent: Option<BTreeMap<HostId, Millis>>,
     vitals: Vitals,
-    /// Newest plan that was handed to the session.
+    /// The newest plan sent in this session.
     sent: Generation,
     report: Option<Arc<Report>>,
-    /// Mark of the CAs that it follows.
+    /// Fingerprint of the CA bundle that the agent uses.
     ca: String,
     /// The features that it announced.
     features: Arc<[String]>,
@@ -52,24 +52,24 @@ struct Tables {
     next: u64,
     open: bool,
     by_host: BTreeMap<HostId, Session>,
-    /// Of every host that beat, also while it has no session.
+    /// Clone detection for each host that has sent a heartbeat. It outlives the host's sessions.
     clones: BTreeMap<HostId, Clones>,
     logs: BTreeMap<u64, LogReader>,
 }
 
 impl Tables {
-    /// What an agent sends of its members' output ends with its session: readers must hear of that, and not wait on.
+    /// Closes a host's log streams when its session ends, so that readers do not wait forever.
     fn end_readers(&mut self, host: &HostId) {
         self.logs.retain(|_, reader| reader.host != *host);
     }
 
-    /// Where another machine with this host's key is, if that one keeps the session.
+    /// The address of another machine with this host's key, if that machine keeps the session.
     fn kept_by(&mut self, host: &HostId, run: &AgentRun, now: Duration) -> Option<IpAddr> {
         let (session, clones) = (self.by_host.get(host)?, self.clones.get_mut(host)?);
         clones.turn_away(run, &session.run, session.beat, now).then_some(session.run.address)
     }
 
-    /// What a host's agent said last, and what it cannot know: that a clone has its key.
+    /// The agent's last report, plus the conditions that only the leader knows: a cloned key, or a withheld plan.
     fn report(&self, host: &HostId, session: &Session) -> Option<Arc<Report>> {
         let mut report = session.report.clone()?;
         if let Some(notice) = self.clones.get(host).and_then(|clones| clones.notice(session.run.address)) {
@@ -86,10 +86,9 @@ impl Tables {
     }
 }
 
-/// Why an agent gets no session.
+/// Why a session is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoSession {
-    /// Another coordinator may lead.
     #[error("this coordinator is not the leader")]
     NotLeader,
     /// Another machine with the host's key, at this address, has the session.
@@ -101,18 +100,19 @@ pub enum NoSession {
     Cloned(IpAddr),
 }
 
-/// Who reads a member's output.
+/// A client that reads a member's log.
 #[derive(Debug)]
 struct LogReader {
     host: HostId,
     to: mpsc::Sender<LogChunk>,
-    /// Sizes of the chunks that wait, oldest first, and their sum.
+    /// Sizes of the queued chunks, oldest first. `bytes` is their sum.
     waiting: VecDeque<usize>,
     bytes: usize,
 }
 
 impl LogReader {
-    /// False = it is gone, or too slow. Never waits: the same loop answers the agent's beats.
+    /// Queues a chunk; returns `false` if the reader is gone or too slow. Never blocks, because the caller also handles
+    /// heartbeats.
     fn take(&mut self, chunk: LogChunk) -> bool {
         let left = self.to.max_capacity() - self.to.capacity();
         let read = self.waiting.len().saturating_sub(left);
@@ -135,7 +135,7 @@ pub struct Sessions {
 /// The last heartbeat of a session.
 #[derive(Debug)]
 pub struct Heartbeat {
-    /// The agent's run.
+    /// Identifies the agent process.
     pub boot: BootId,
     /// When it arrived, or else when the session started, by the monotonic clock.
     pub at: Duration,
@@ -148,17 +148,17 @@ pub struct Heartbeat {
 /// A session as the leader's duties see it.
 #[derive(Debug, Clone)]
 pub struct SessionView {
-    /// Never that of another session of this leader.
+    /// Unique among this coordinator's sessions.
     pub number: u64,
-    /// The agent's run.
+    /// Identifies the agent process.
     pub boot: BootId,
-    /// When it beat last, by the monotonic clock.
+    /// The monotonic time of the last heartbeat.
     pub beat: Duration,
-    /// Newest plan that was handed to the session.
+    /// The newest plan sent in this session.
     pub sent: Generation,
-    /// What it said last.
+    /// The agent's last report.
     pub report: Option<Arc<Report>>,
-    /// Mark of the CAs that it trusts and of which it has its certificate.
+    /// Fingerprint of the CA bundle that the agent trusts and has a certificate from.
     pub ca: String,
     /// The features that it announced.
     pub features: Arc<[String]>,
@@ -185,19 +185,19 @@ impl Sessions {
         self.changed.subscribe()
     }
 
-    /// This node leads from now on: sessions are welcome.
+    /// Starts accepting sessions, once this node is the leader.
     pub fn open(&self) {
         self.tables().open = true;
     }
 
-    /// This node no longer leads: every session is told where to go, and ends.
+    /// Stops accepting sessions, and ends each with a redirect to the new leader.
     pub fn close(&self, leader: Option<String>) {
         let mut tables = self.tables();
         tables.open = false;
         for session in std::mem::take(&mut tables.by_host).into_values() {
             let message =
                 to_agent::Message::NotLeader(NotLeader { leader: leader.clone().unwrap_or_default() });
-            // A full queue ends the session too.
+            // The session ends even if its queue is full.
             drop(session.to.try_send(ToAgent { message: Some(message) }));
         }
         tables.clones.clear();
@@ -206,10 +206,10 @@ impl Sessions {
         self.touch();
     }
 
-    /// Begins a session; an older one of the same host ends.
+    /// Starts a session, replacing the host's previous one.
     ///
     /// # Errors
-    /// This node does not lead, or the session is another machine's.
+    /// This node is not the leader, or another machine with the same key keeps the session.
     pub fn begin(
         &self,
         host: &HostId,
@@ -263,7 +263,7 @@ impl Sessions {
         tables.by_host.get_mut(host).filter(|session| session.number == number).map(act)
     }
 
-    /// A beat arrived, with the mark of the CAs that the agent follows. False = the session is over.
+    /// Records a heartbeat and the agent's CA fingerprint. Returns `false` if the session has ended.
     #[must_use]
     pub fn beat(&self, host: &HostId, number: u64, now: Duration, ca: String) -> bool {
         let mut tables = self.tables();
@@ -322,7 +322,7 @@ impl Sessions {
         self.tables().by_host.iter().map(|(host, session)| (host.clone(), last(session))).collect()
     }
 
-    /// A report arrived. False = the session is over.
+    /// Records a report. Returns `false` if the session has ended.
     #[must_use]
     pub fn report(&self, host: &HostId, number: u64, report: Report) -> bool {
         let known = self.with(host, number, |session| session.report = Some(Arc::new(report))).is_some();
@@ -332,7 +332,7 @@ impl Sessions {
         known
     }
 
-    /// Sends to a host's agent. False = there is no session, or it is too slow and was ended.
+    /// Queues a message for a host's agent. Returns `false` if there is no session, or if the queue is full, which ends it.
     #[must_use]
     pub fn send(&self, host: &HostId, message: to_agent::Message) -> bool {
         let mut tables = self.tables();
@@ -347,7 +347,7 @@ impl Sessions {
         false
     }
 
-    /// Notes which plan was sent to a session. One that began meanwhile may not have got it.
+    /// Records the plan sent in session `number`. A newer session may not have received it, and is left unchanged.
     pub fn sent(&self, host: &HostId, number: u64, generation: Generation) {
         self.with(host, number, |session| session.sent = generation);
     }
@@ -362,7 +362,7 @@ impl Sessions {
         self.with(host, number, |session| session.lacks = feature);
     }
 
-    /// All sessions as they are now.
+    /// A snapshot of all sessions.
     #[must_use]
     pub fn views(&self) -> BTreeMap<HostId, SessionView> {
         let tables = self.tables();
@@ -378,13 +378,13 @@ impl Sessions {
         tables.by_host.iter().map(|(host, session)| (host.clone(), view(host, session))).collect()
     }
 
-    /// Asks a host's agent for a member's output. Absent = no session.
+    /// Requests a member's log from a host's agent; `None` if it is not connected.
     #[must_use]
     pub fn logs(&self, host: &HostId, request: LogRequest) -> Option<(u64, mpsc::Receiver<LogChunk>)> {
         self.request(host, |number| to_agent::Message::Log(LogRequest { request: number, ..request }))
     }
 
-    /// Sends a numbered request to which the agent responds in chunks. Absent = no session.
+    /// Sends a numbered request to which the agent responds in chunks; `None` if it is not connected.
     #[must_use]
     pub fn request(
         &self,
@@ -407,7 +407,7 @@ impl Sessions {
         None
     }
 
-    /// A chunk of output arrived; it goes to its reader, or nowhere if the reader is gone or too slow.
+    /// Forwards a chunk to its reader. Cancels the request if the reader is gone or too slow.
     pub fn log_chunk(&self, host: &HostId, chunk: LogChunk) {
         let (number, ended) = (chunk.request, chunk.end);
         let mut tables = self.tables();
@@ -419,11 +419,11 @@ impl Sessions {
         }
     }
 
-    /// The reader of a member's output went away.
+    /// Removes a log reader and cancels its request at the agent.
     pub fn end_logs(&self, number: u64) {
         let Some(LogReader { host, .. }) = self.tables().logs.remove(&number) else { return };
         let cancel = LogRequest { request: number, cancel: true, ..LogRequest::default() };
-        // If the agent is gone, so is its output.
+        // Without a session there is nothing to cancel.
         let _ = self.send(&host, to_agent::Message::Log(cancel));
     }
 }
@@ -453,7 +453,7 @@ mod tests {
         AgentRun { boot: BootId(boot.to_owned()), address: ADDRESS, at_home: true }
     }
 
-    /// A session that beats once, in this second; its number.
+    /// Starts a session, sends one heartbeat at `second`, and returns the session's number.
     fn speak(sessions: &Sessions, boot: &str, second: u64) -> Result<u64, NoSession> {
         let now = Duration::from_secs(second);
         let (number, _) = sessions.begin(&host(), run(boot), now)?;

@@ -14,18 +14,18 @@ use muster_proto::agents::to_agent;
 
 use super::Leader;
 
-/// Between two looks; so much of the newest changes a rebuild may not know.
+/// A rebuild can miss the changes of the last interval.
 const LOOK: Duration = Duration::from_secs(2);
-/// Larger than this it is not sent, in bytes: a message of a session must stay below its limit.
+/// The largest copy that is sent, in bytes. It must fit in one session message.
 const SIZE_MAX: usize = 3 << 20;
 
-/// The newest one, and who has it.
+/// The newest recovery copy, and the hosts that have it.
 #[derive(Default)]
 struct Newest {
     looked: Option<LogIndex>,
     /// Present once there is a platform.
     message: Option<pb::Keepsake>,
-    /// Session and entry, by host.
+    /// The session number and log index of the copy last sent to each host.
     given: BTreeMap<HostId, (u64, u64)>,
 }
 
@@ -66,7 +66,7 @@ impl Leader {
         let Some(message) = &newest.message else { return };
         let state = self.parts.replica.state();
         for (host, session) in self.parts.sessions.views() {
-            // What was found there after a recovery may be described nowhere else any more than in what that host keeps.
+            // After a recovery, this host's copy may be the only description of the members found on it.
             if state.hosts.get(&host).is_none_or(|row| row.inventory.is_some()) {
                 continue;
             }

@@ -14,46 +14,45 @@ use muster_runtime::state_dir::{self, PRIVATE, create_private_dir, read_text, wr
 use muster_runtime::tls::{Credentials, PinnedKeys, Tls, Trust};
 use serde::{Deserialize, Serialize};
 
-/// Where a coordinator keeps its state unless told otherwise.
+/// The default data directory.
 pub const DEFAULT: &str = "/var/lib/muster/coordinator";
 
-/// In the identity directory, once this coordinator was removed.
+/// A file in the identity directory that marks this coordinator as removed, and holds the reason.
 const REMOVED: &str = "removed";
 
-/// In the bootstrap directory.
+/// The first administrator's certificate, in the bootstrap directory.
 const FIRST_OPERATOR: &str = "first-operator.pem";
 
-/// Another coordinator, as known at the last start.
+/// A member of the Raft group, as recorded in the node file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Known {
-    /// Its number.
+    /// Its Raft node ID.
     pub node: u64,
-    /// Where it listens.
+    /// Its advertised address.
     pub endpoint: String,
     /// SHA-256 of its public key, hex.
     pub key_digest: String,
 }
 
-/// What a coordinator knows of itself before it has read its log.
+/// `identity/node.json`: what a coordinator needs before it can read its log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NodeFile {
-    /// Its number in the Raft group.
+    /// Its Raft node ID.
     pub node: u64,
-    /// Its name.
     pub name: Name,
     /// The platform's random id.
     pub platform_id: String,
     /// The platform's name.
     pub platform: Name,
-    /// Where others reach it.
+    /// The address at which other hosts reach it.
     pub advertise: SocketAddr,
-    /// `lan`, `vps` or `wan`.
+    /// The Raft timeout preset: `lan`, `vps` or `wan`.
     pub timings: String,
-    /// Coordinators known when it joined; their keys are pinned.
+    /// The last known members of the group, whose keys are pinned.
     pub known: Vec<Known>,
-    /// It has had a log: an empty one is refused from then on.
+    /// Set once a log exists. From then on, the coordinator refuses to start with an empty one.
     pub has_log: bool,
-    /// How often the control plane was recovered, plus one.
+    /// Starts at 1, and increases with each recovery of the control plane.
     #[serde(default = "first")]
     pub incarnation: u64,
 }
@@ -63,37 +62,35 @@ const fn first() -> u64 {
 }
 
 impl NodeFile {
-    /// What the members of one group call it: those of an earlier incarnation do not reach the ones of a later one.
+    /// The Raft group's name. It includes the incarnation, so that nodes from before a recovery cannot reach the new group.
     #[must_use]
     pub fn group(&self) -> String {
         group_name(&self.platform_id, self.incarnation)
     }
 }
 
-/// As [`NodeFile::group`].
+/// See [`NodeFile::group`].
 #[must_use]
 pub fn group_name(platform_id: &str, incarnation: u64) -> String {
     if incarnation <= 1 { platform_id.to_owned() } else { format!("{platform_id}.{incarnation}") }
 }
 
-/// The directory.
 #[derive(Debug, Clone)]
 pub struct DataDir(PathBuf);
 
 impl DataDir {
-    /// This directory; nothing is read yet.
+    /// Does not access the disk.
     #[must_use]
     pub fn new(path: &Path) -> Self {
         Self(path.to_owned())
     }
 
-    /// A path in it.
     #[must_use]
     pub fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
-    /// Whether `init` or `join` was done here.
+    /// Whether `init` or `join` has completed.
     #[must_use]
     pub fn is_joined(&self) -> bool {
         self.identity("node.json").exists()
@@ -103,10 +100,10 @@ impl DataDir {
         self.0.join("identity").join(name)
     }
 
-    /// Refuses a directory that belongs to a coordinator already.
+    /// Creates the directory if needed, and checks that it is unused.
     ///
     /// # Errors
-    /// It does.
+    /// It already belongs to a coordinator, or cannot be created.
     pub fn ensure_fresh(&self) -> Result<()> {
         if let Ok(node) = self.node() {
             bail!(
@@ -128,7 +125,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// The key of this node, made when there is none (a `join` that was interrupted keeps its key).
+    /// Loads this node's private key, or generates it. An interrupted `join` therefore resumes with the same key.
     ///
     /// # Errors
     /// It cannot be read or written.
@@ -137,7 +134,7 @@ impl DataDir {
         Ok(NodeKey::load_or_create(&self.path("node.key"))?)
     }
 
-    /// Stores what makes this directory a coordinator's; the node file last, since its presence means "joined".
+    /// Stores the coordinator's identity. The node file is written last, because its presence marks the directory as joined.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -146,10 +143,10 @@ impl DataDir {
         self.store_node(node)
     }
 
-    /// Stores all but the node file: the directory is nobody's yet.
+    /// Stores the seal key and the certificates, without marking the directory as joined.
     ///
     /// # Errors
-    /// A file cannot be written, or another platform's key is there: it opens none of this one's secrets.
+    /// A file cannot be written, or the directory holds a different seal key.
     pub fn store_keys(&self, certificate_pem: &str, ca_pem: &str, seal: &SealKey) -> Result<()> {
         create_private_dir(&self.0.join("identity"))?;
         let path = self.path("seal.key");
@@ -176,7 +173,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Stores the present certificate once more: whether there is room for another one shows before it is made.
+    /// Rewrites the current certificate, to check that the disk is writable before a new one is issued.
     ///
     /// # Errors
     /// A file cannot be read or written.
@@ -208,7 +205,7 @@ impl DataDir {
             .with_context(|| format!("{} is malformed", path.display()))
     }
 
-    /// Writes down that this coordinator was removed: it never starts again.
+    /// Records that this coordinator was removed, which prevents it from starting again.
     ///
     /// # Errors
     /// It cannot be written.
@@ -216,7 +213,7 @@ impl DataDir {
         Ok(write_atomic(&self.identity(REMOVED), why.as_bytes(), PRIVATE)?)
     }
 
-    /// What was written down at the removal.
+    /// The reason for this coordinator's removal, if it was removed.
     ///
     /// # Errors
     /// It cannot be read.
@@ -225,10 +222,10 @@ impl DataDir {
         if path.exists() { Ok(Some(read_text(&path)?)) } else { Ok(None) }
     }
 
-    /// The key of sealed secrets.
+    /// The key that encrypts the secrets in the state.
     ///
     /// # Errors
-    /// It is missing or exposed.
+    /// It is missing, or accessible to other users.
     pub fn seal_key(&self) -> Result<SealKey> {
         Ok(SealKey::load(&self.path("seal.key"))?)
     }
@@ -241,7 +238,7 @@ impl DataDir {
         Ok(read_text(&self.identity("ca.pem"))?)
     }
 
-    /// What we show in handshakes.
+    /// The key and certificate for TLS handshakes.
     ///
     /// # Errors
     /// Key or certificate is missing or malformed.
@@ -251,7 +248,7 @@ impl DataDir {
         Ok(Credentials::new(&key, &certificate, &self.ca_pem()?)?)
     }
 
-    /// TLS as this coordinator, with the known coordinators' keys pinned.
+    /// This coordinator's TLS configuration, with the known coordinators' keys pinned.
     ///
     /// # Errors
     /// A file is missing or malformed.
@@ -267,7 +264,7 @@ impl DataDir {
         self.path("bootstrap")
     }
 
-    /// The CA that `init` made, while it is not in the log yet.
+    /// The CA that `init` created, until the first run has stored it in the log.
     ///
     /// # Errors
     /// It is malformed.
@@ -294,13 +291,13 @@ impl DataDir {
         Ok([PeerCertificate::from_pem(&ours)?, PeerCertificate::from_pem(&operator)?])
     }
 
-    /// Forgets the CA's key on this disk: it is sealed in the log now.
+    /// Deletes the bootstrap directory, which holds the CA key in plain text.
     ///
     /// # Errors
     /// It cannot be removed.
     pub fn end_bootstrap(&self) -> Result<()> {
         let (dir, ended) = (self.bootstrap(), self.path("bootstrap.ended"));
-        // In one step first: half of the directory would keep the coordinator from starting.
+        // Rename first: a partly deleted directory would prevent the coordinator from starting.
         if dir.exists() {
             std::fs::rename(&dir, &ended).with_context(|| format!("renaming {}", dir.display()))?;
         }
@@ -313,7 +310,7 @@ impl DataDir {
     /// Locks the directory for this process.
     ///
     /// # Errors
-    /// Another process has it, or others can read it.
+    /// Another process holds the lock, or other users can read the directory.
     pub fn lock(&self) -> Result<state_dir::StateDir> {
         Ok(state_dir::StateDir::open(&self.0)?)
     }

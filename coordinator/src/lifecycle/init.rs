@@ -23,29 +23,29 @@ use muster_runtime::token::{JoinToken, TokenKind};
 
 use crate::lifecycle::data_dir::{DataDir, Known, NodeFile};
 
-/// What `init` is told.
+/// Options of [`init`].
 #[derive(Debug)]
 pub struct Init {
     /// The platform's name.
     pub platform: Name,
     /// This coordinator's name.
     pub name: Name,
-    /// Where others reach it.
+    /// The address at which other hosts reach this coordinator.
     pub advertise: SocketAddr,
-    /// Raft's timings.
+    /// The Raft timeout preset: `lan`, `vps` or `wan`.
     pub timings: String,
-    /// Where the first operator's context goes.
+    /// The file to which the first administrator's context is written.
     pub context: PathBuf,
 }
 
-/// Random text that tells this platform from every other, also from one of the same name.
+/// A random ID that distinguishes platforms even if they have the same name.
 fn platform_id() -> Result<String> {
     let mut bytes = [0_u8; 8];
     getrandom::fill(&mut bytes).map_err(std::io::Error::other)?;
     Ok(hex::encode(bytes))
 }
 
-/// Makes a platform: CA, identity of its first coordinator, context of its first operator.
+/// Creates a platform: its CA, the first coordinator's identity, and the first administrator's context.
 ///
 /// # Errors
 /// The directory is in use, or a file cannot be written.
@@ -53,7 +53,7 @@ pub fn init(home: &DataDir, wish: &Init) -> Result<()> {
     home.ensure_fresh()?;
     let now_ms = SystemClock::shared().now_ms();
     let ca = Ca::create(&wish.platform, now_ms)?;
-    // One that was interrupted may have left its own.
+    // An interrupted `init` may have left a seal key.
     let seal = if home.path("seal.key").exists() { home.seal_key()? } else { SealKey::generate()? };
     let key = home.key()?;
     let id = Name::new("1")?;
@@ -98,7 +98,7 @@ pub(crate) fn first_operator(ca: &Ca, wish: &Init, coordinator: &NodeKey, now_ms
     })
 }
 
-/// What is to be done with a context that was written on this host, and is used elsewhere.
+/// Instructions for moving a context file from this host to a workstation.
 #[must_use]
 pub fn bring(context: &Path) -> String {
     let name = context.file_name().map_or(context, Path::new);
@@ -110,32 +110,31 @@ pub fn bring(context: &Path) -> String {
     )
 }
 
-/// Life of certificates: 30 days, or what `MUSTER_CERTIFICATE_LIFE_S` says (tests of renewal).
+/// The lifetime of certificates: 30 days. Renewal tests override it with `MUSTER_CERTIFICATE_LIFE_S`.
 #[must_use]
 pub fn certificate_life() -> Duration {
     let told = std::env::var("MUSTER_CERTIFICATE_LIFE_S").ok().and_then(|text| text.parse().ok());
     told.map_or(LEAF_LIFE, Duration::from_secs)
 }
 
-/// What `join` is told.
+/// Options of [`join`].
 #[derive(Debug)]
 pub struct Join {
-    /// Coordinators to ask.
+    /// Addresses of existing coordinators.
     pub coordinators: Vec<String>,
-    /// The token.
     pub token: String,
     /// This coordinator's name.
     pub name: Name,
-    /// Where others reach it.
+    /// The address at which other hosts reach this coordinator.
     pub advertise: SocketAddr,
-    /// Raft's timings.
+    /// The Raft timeout preset: `lan`, `vps` or `wan`.
     pub timings: String,
 }
 
-/// Trades a token for this coordinator's identity.
+/// Exchanges a join token for this coordinator's certificate, node ID and seal key.
 ///
 /// # Errors
-/// The token is refused, or no coordinator answers.
+/// The directory is in use, the token is rejected, or no leader responds.
 pub async fn join(home: &DataDir, wish: &Join) -> Result<()> {
     home.ensure_fresh()?;
     let token: JoinToken = wish.token.parse()?;
@@ -152,7 +151,7 @@ pub async fn join(home: &DataDir, wish: &Join) -> Result<()> {
         ..pb::JoinRequest::default()
     };
     let reply = ask(&endpoints, tls, request).await?;
-    // What an `init` left here would found a platform of its own at the first run.
+    // Bootstrap files left by an interrupted `init` would make the first run create a separate platform.
     home.end_bootstrap()?;
     let seal: [u8; 32] =
         reply.seal_key.as_ref().try_into().context("the coordinator sent no encryption key for secrets")?;
@@ -173,7 +172,7 @@ pub async fn join(home: &DataDir, wish: &Join) -> Result<()> {
     home.store(&node, &reply.certificate_pem, &reply.ca_pem, &SealKey::from_secret(Secret::new(seal)))
 }
 
-/// Asks until the leader has answered; only it can change the group.
+/// Sends the join request, following redirects to the leader: only the leader can change the membership.
 async fn ask(
     endpoints: &Arc<Endpoints>,
     tls: Arc<rustls::ClientConfig>,
@@ -186,7 +185,7 @@ async fn ask(
         match call {
             Ok(reply) => return Ok(reply.into_inner()),
             Err(status) if status.code() == tonic::Code::Unavailable => {
-                // Whoever answers was checked against the token's CA: its hint is believed, also for a new address.
+                // The server was verified against the token's CA, so its redirect is trusted even to an unknown address.
                 if let Some(leader) = status.metadata().get("muster-leader").and_then(|l| l.to_str().ok()) {
                     let others = endpoints.list().iter().filter(|known| *known != leader).cloned().collect();
                     endpoints.replace([vec![leader.to_owned()], others].concat());

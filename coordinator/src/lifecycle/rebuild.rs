@@ -1,5 +1,6 @@
-//! `rebuild`: a coordinator out of what the hosts' agents kept, when all coordinators and their disks are lost. Docs:
-//! `docs/troubleshooting/control-plane-recovery.md`, and why: `docs/development/adr/0017-rebuild-from-agents.md`.
+//! `rebuild`: creates a coordinator from the agents' recovery copies, after all coordinators and their disks were lost.
+//!
+//! Procedure: `docs/troubleshooting/control-plane-recovery.md`. Design: `docs/development/adr/0017-rebuild-from-agents.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -30,31 +31,31 @@ use crate::lifecycle::init::{Init, bring, certificate_life, first_operator, know
 use crate::lifecycle::recovery::{Found, begin, joins};
 use crate::pki::authority::{CA_KEY, FORMER_CA, bound_to, record};
 
-/// The new group's first coordinator, and its term: nothing of the old group can be heard by the new one.
+/// The first node ID and term. Both can restart at 1, because the new group accepts no message from the old one.
 const NODE: u64 = 1;
 const TERM: u64 = 1;
 
-/// What `rebuild` is told.
+/// Options of [`rebuild`].
 #[derive(Debug)]
 pub struct Rebuild {
-    /// Files of `muster-agent bundle`.
+    /// Files written by `muster-agent bundle`, one per host.
     pub from: Vec<PathBuf>,
-    /// Hosts that are lost too.
+    /// Hosts that are permanently lost, and so have no bundle.
     pub without: Vec<Name>,
     /// This coordinator's name.
     pub name: Name,
-    /// Where others reach it.
+    /// The address at which other hosts reach this coordinator.
     pub advertise: SocketAddr,
-    /// Raft's timings.
+    /// The Raft timeout preset: `lan`, `vps` or `wan`.
     pub timings: String,
-    /// Where the first operator's context goes.
+    /// The file to which the first administrator's context is written.
     pub context: PathBuf,
 }
 
-/// Makes this directory the first coordinator of the platform that the files are of. What was done, line by line.
+/// Initializes this directory as the first coordinator of the bundles' platform. Returns the lines to print.
 ///
 /// # Errors
-/// The directory is in use; a file is damaged or of another platform; a host is missing; nothing can be written.
+/// The directory is in use; a bundle is damaged, missing or from another platform; or a file cannot be written.
 pub fn rebuild(home: &DataDir, wish: &Rebuild) -> Result<Vec<String>> {
     home.ensure_fresh()?;
     let bundles = read_all(&wish.from)?;
@@ -128,7 +129,7 @@ fn read_all(files: &[PathBuf]) -> Result<Vec<HostBundle>> {
         );
         bundles.push(bundle);
     }
-    // The newest first: of two values of a secret the newer host's counts.
+    // Newest first: if hosts disagree on a secret, the first value wins.
     bundles.sort_by_key(|bundle| std::cmp::Reverse(age(bundle)));
     Ok(bundles)
 }
@@ -144,12 +145,12 @@ fn age(bundle: &HostBundle) -> (u64, u64) {
     bundle.kept.as_ref().map_or((0, 0), Kept::age)
 }
 
-/// Plans may be newer than what was kept.
+/// The latest incarnation that a host has seen. Its plan can be newer than its recovery copy.
 fn incarnation_of(bundle: &HostBundle) -> u64 {
     age(bundle).0.max(bundle.plan.as_ref().map_or(0, |plan| plan.generation.incarnation))
 }
 
-/// The newest of what was kept, and the table that an operator compares.
+/// The newest recovery copy, and a table of all bundles for the operator. `bundles` must be sorted newest first.
 fn newest(bundles: &[HostBundle]) -> Result<(&Kept, Vec<String>)> {
     let kept = bundles.iter().find_map(|bundle| bundle.kept.as_ref());
     let Some(kept) = kept else {
@@ -187,7 +188,7 @@ fn newest(bundles: &[HostBundle]) -> Result<(&Kept, Vec<String>)> {
     Ok((kept, lines))
 }
 
-/// Hosts that an operator gave up; all others must have a file here.
+/// Resolves the hosts named by `--without`, and checks that every other host has a bundle.
 fn missing(state: &State, bundles: &[HostBundle], without: &[Name]) -> Result<BTreeSet<HostId>> {
     let mut lost = BTreeSet::new();
     for name in without {
@@ -210,7 +211,7 @@ fn missing(state: &State, bundles: &[HostBundle], without: &[Name]) -> Result<BT
     Ok(lost)
 }
 
-/// Secrets come from the hosts that use them, under a new key.
+/// Encrypts the secrets found in the bundles with the new seal key, and drops those that no host has. Returns warnings.
 fn reseal(state: &mut State, bundles: &[HostBundle], seal: &SealKey, now: Timestamp) -> Result<Vec<String>> {
     let mut found: BTreeMap<&str, &str> = BTreeMap::new();
     let mut differ: BTreeSet<&str> = BTreeSet::new();
@@ -261,7 +262,7 @@ fn secret_row(sealed: String, changed: Timestamp) -> SecretRow {
     SecretRow { sealed, version: 1, changed, certificate: None }
 }
 
-/// Every CA that members of services trust now, each once.
+/// The CA certificates that hosts and members currently trust, as PEM without duplicates.
 fn former_cas(bundles: &[HostBundle]) -> Result<String> {
     const END: &str = "-----END CERTIFICATE-----\n";
     let mut all = BTreeSet::new();
@@ -276,7 +277,7 @@ fn former_cas(bundles: &[HostBundle]) -> Result<String> {
     Ok(all.into_iter().collect())
 }
 
-/// A new CA, identity and first operator, as `init` makes them; all of it is recorded in the state.
+/// Creates a CA, the coordinator's certificate and the first administrator, as `init` does, and records them in the state.
 fn found_identity(
     home: &DataDir,
     wish: &Init,
@@ -312,7 +313,7 @@ fn found_identity(
         has_log: true,
         incarnation: 1,
     };
-    // The node file comes with the log: an interrupted rebuild is begun again.
+    // The node file is written later, with the log, so that a rebuild that is interrupted here can be repeated.
     home.store_keys(&certificate.pem, ca.pem(), seal)?;
     Ok(node)
 }

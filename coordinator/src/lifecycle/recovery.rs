@@ -1,5 +1,6 @@
-//! `recover` and `restore`: a cluster of one out of what is left, on a coordinator that does not run. Docs:
-//! `docs/troubleshooting/control-plane-recovery.md`, and why it is safe: `docs/development/adr/0014-recovery.md`.
+//! `recover` and `restore`: create a single-node Raft group on a stopped coordinator, from its log or from a snapshot.
+//!
+//! Procedure: `docs/troubleshooting/control-plane-recovery.md`. Safety argument: `docs/development/adr/0014-recovery.md`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -23,37 +24,38 @@ use crate::cluster::replica::Replica;
 use crate::lifecycle::data_dir::{DataDir, Known, NodeFile, group_name};
 use crate::pki::authority::{catch_up, record, signs};
 
-/// Entries left out: what others had behind the last known one has other numbers than what comes now.
+/// The gap left after the last known log index, so that new entries do not reuse indexes that only lost coordinators had.
 const ENTRIES_SKIPPED: u64 = 1_000;
-/// The log while it is written.
+/// The directory in which the new log is written before it replaces the old one.
 const NEW: &str = "log.new";
 
-/// What `recover` is told.
+/// Options of [`recover`].
 #[derive(Debug)]
 pub struct Recover {
-    /// Directories of other survivors, or copies of them.
+    /// Data or log directories of the other surviving coordinators, or copies of them.
     pub others: Vec<PathBuf>,
-    /// The operator has compared them by hand.
+    /// The operator confirms that no survivor has a newer log.
     pub compared: bool,
-    /// Where others reach it from now on; absent = as before.
+    /// A new advertised address; `None` keeps the current one.
     pub advertise: Option<SocketAddr>,
 }
 
-/// What `restore` is told.
+/// Options of [`restore`].
 #[derive(Debug)]
 pub struct Restore {
-    /// The snapshot.
+    /// The snapshot file.
     pub from: PathBuf,
-    /// Also if this coordinator knows something newer.
+    /// Restore even if this coordinator's log is newer or unreadable.
     pub older: bool,
-    /// Where others reach it from now on; absent = as before.
+    /// A new advertised address; `None` keeps the current one.
     pub advertise: Option<SocketAddr>,
 }
 
-/// Goes on from this coordinator's own log. What was done, line by line.
+/// Starts a new incarnation from this coordinator's own log. Returns the lines to print.
 ///
 /// # Errors
-/// It runs, a majority answers, another survivor knows more, or nobody has compared them.
+/// The coordinator is running or was removed, a quorum still responds, another survivor has a newer log, or the survivors'
+/// logs were not compared.
 pub async fn recover(home: &DataDir, wish: &Recover) -> Result<Vec<String>> {
     let _lock = home.lock()?;
     let mut node = ready(home)?;
@@ -108,10 +110,11 @@ pub async fn recover(home: &DataDir, wish: &Recover) -> Result<Vec<String>> {
     Ok(lines)
 }
 
-/// Goes on from a saved snapshot.
+/// Starts a new incarnation from a snapshot file. Returns the lines to print.
 ///
 /// # Errors
-/// As for [`recover`]; or the snapshot is damaged, another platform's, or older than what is known here.
+/// The coordinator is running or was removed, or a quorum still responds; or the snapshot is damaged, belongs to another
+/// platform, predates a CA rotation, or is older than the local log.
 pub async fn restore(home: &DataDir, wish: &Restore) -> Result<Vec<String>> {
     let _lock = home.lock()?;
     let mut node = ready(home)?;
@@ -133,7 +136,7 @@ pub async fn restore(home: &DataDir, wish: &Restore) -> Result<Vec<String>> {
         node.platform_id
     );
     let mut from = Position { term: head.term, index: head.index };
-    // What the log says is better, but there may be none that can be read.
+    // Fallbacks for when there is no readable log.
     let (mut term, mut voters) = (head.term, known(&node));
     let mut lines =
         vec![format!("{}  incarnation {}  index {}", wish.from.display(), head.incarnation, head.index)];
@@ -165,8 +168,8 @@ pub async fn restore(home: &DataDir, wish: &Restore) -> Result<Vec<String>> {
     Ok(lines)
 }
 
-/// A copy of the directory may be from before a rotation of the CA that the snapshot knows of. Others believe a certificate of
-/// the new one only, also those that are asked whether they run.
+/// Reissues this coordinator's certificate if the snapshot has a newer CA, as when the directory was copied before a
+/// rotation. Must precede [`refuse_living`], because running peers accept only certificates of the new CA.
 fn follow_ca(home: &DataDir, state: &mut State) -> Result<()> {
     let (seal, own) = (home.seal_key()?, home.ca_pem()?);
     if signs(state, &seal, &own)? {
@@ -185,7 +188,7 @@ fn follow_ca(home: &DataDir, state: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// Where others reach this coordinator from now on; what an operator does about it if that is new.
+/// Sets the advertised address. If it changed, returns instructions for reconnecting operators and agents.
 fn move_to(node: &mut NodeFile, advertise: Option<SocketAddr>, state: &State) -> Vec<String> {
     let Some(at) = advertise.filter(|at| *at != node.advertise) else { return Vec::new() };
     node.advertise = at;
@@ -195,7 +198,7 @@ fn move_to(node: &mut NodeFile, advertise: Option<SocketAddr>, state: &State) ->
     std::iter::once(told.to_owned()).chain(joins(state, &BTreeSet::new(), at)).collect()
 }
 
-/// What an operator types on each host.
+/// The command that rejoins each host, except the `lost` ones, to the coordinator at `at`.
 pub(crate) fn joins(state: &State, lost: &BTreeSet<HostId>, at: SocketAddr) -> Vec<String> {
     let hosts = state.hosts.iter().filter(|(id, _)| !lost.contains(*id));
     let line = |host: &Host| {
@@ -208,7 +211,7 @@ pub(crate) fn joins(state: &State, lost: &BTreeSet<HostId>, at: SocketAddr) -> V
     hosts.map(|(_, host)| line(host)).collect()
 }
 
-/// This coordinator's log, if there is one that can be read. One that cannot be is put aside only if that was meant.
+/// Opens this coordinator's log, if it has one. An unreadable log is an error, unless `older` allows ignoring it.
 fn own_log(home: &DataDir, older: bool, lines: &mut Vec<String>) -> Result<Option<Stopped>> {
     let dir = home.path("log");
     if !dir.join("node.json").exists() {
@@ -227,7 +230,7 @@ fn own_log(home: &DataDir, older: bool, lines: &mut Vec<String>) -> Result<Optio
     }
 }
 
-/// The coordinators that were there when this one ran last.
+/// The members of the Raft group when this coordinator last ran.
 fn known(node: &NodeFile) -> Vec<Node> {
     let known = node.known.iter();
     known.map(|k| Node { id: k.node, endpoint: k.endpoint.clone(), key: k.key_digest.clone() }).collect()
@@ -256,7 +259,8 @@ fn line(dir: &Path, of: &Stopped) -> String {
     )
 }
 
-/// A group that can still decide must not get a second one beside it.
+/// Fails if the old group can still form a quorum, or runs on without this coordinator: a second group would be a split
+/// brain.
 async fn refuse_living(home: &DataDir, node: &NodeFile, voters: &[Node]) -> Result<()> {
     let tls = home.tls(node, SystemClock::shared())?;
     let mut living = Vec::new();
@@ -282,7 +286,7 @@ async fn refuse_living(home: &DataDir, node: &NodeFile, voters: &[Node]) -> Resu
     Ok(())
 }
 
-/// What a new incarnation begins with.
+/// The state and Raft position from which a new incarnation starts.
 pub(crate) struct Found {
     pub state: State,
     pub at_ms: u64,
@@ -291,14 +295,14 @@ pub(crate) struct Found {
     pub how: String,
 }
 
-/// What began.
+/// The result of [`begin`].
 pub(crate) struct Begun {
     pub incarnation: u64,
-    /// Where the log before is kept; absent = there was none.
+    /// Where the previous log was moved, if there was one.
     pub aside: Option<PathBuf>,
 }
 
-/// What an operator is told after it, and does next.
+/// The closing summary and the operator's next steps.
 fn told(home: &DataDir, begun: &Begun) -> Result<Vec<String>> {
     let node = home.node()?;
     let kept = begun.aside.iter().map(|aside| format!("the previous log is kept in {}", aside.display()));
@@ -315,8 +319,9 @@ fn told(home: &DataDir, begun: &Begun) -> Result<Vec<String>> {
     Ok(kept.chain(next).collect())
 }
 
-/// Everything new is written aside first: until the last step this can be done again. Hosts that are `lost` are not waited
-/// for.
+/// Replaces the log with that of a new incarnation, which does not wait for the `lost` hosts.
+///
+/// The new log is complete before the old one is moved, so an interrupted run can be repeated.
 pub(crate) fn begin(
     home: &DataDir,
     node: NodeFile,
@@ -365,14 +370,14 @@ pub(crate) fn begin(
     Ok(Begun { incarnation, aside })
 }
 
-/// The last step: true = it was still to be done.
+/// Renames the new log into place if the old one is gone. Returns whether it did.
 fn finish_interrupted(home: &DataDir) -> Result<bool> {
     let (log, new) = (home.path("log"), home.path(NEW));
     if log.join("node.json").exists() || !new.join("node.json").exists() {
         return Ok(false);
     }
     if log.exists() {
-        // A start in between made it; there is nothing in it but its lock.
+        // The coordinator was started after the interruption, and created a directory that holds only the lock file.
         std::fs::remove_file(log.join("lock")).ok();
         std::fs::remove_dir(&log)
             .with_context(|| format!("{} is not empty but has no node.json", log.display()))?;

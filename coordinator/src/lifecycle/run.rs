@@ -53,24 +53,21 @@ use crate::telemetry::traces::Traces;
 use crate::telemetry::{self, Outboxes};
 use muster_runtime::spool::Spool;
 
-/// How long the handover of leadership may take.
+/// Timeout of the leadership transfer at shutdown.
 const HANDOVER: Duration = Duration::from_secs(3);
-/// Between two looks at archives of images that may be over.
+/// The interval at which unused image archives are deleted.
 const SWEEP: Duration = Duration::from_secs(2);
-/// How long tasks may take to end.
+/// How long shutdown waits for tasks.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// Longest message about identities, in bytes: anybody may send one. A join with as many labels as it may have is below 10 KiB.
+/// The message size limit of the `Identity` service, which needs no authentication. The largest valid join is below 10 KiB.
 const IDENTITY_MAX: usize = 16 * 1024;
 
-/// Everything a running coordinator is made of; cheap to clone.
+/// The components of a running coordinator; cheap to clone.
 #[derive(Clone)]
 pub struct Parts {
-    /// Raft.
     pub consensus: Consensus,
-    /// The state.
     pub replica: Replica,
-    /// Changes.
     pub proposer: Proposer,
     /// CA and secrets.
     pub authority: Authority,
@@ -78,51 +75,47 @@ pub struct Parts {
     pub sessions: Sessions,
     /// Recent lookups in registries.
     pub tags: TagCache,
-    /// Images on their way to hosts.
+    /// Image transfers to hosts.
     pub pushes: Pushes,
-    /// Their archives.
+    /// The archives of those transfers.
     pub spool: Spool,
-    /// Programs that operators run inside members.
+    /// `muster exec` sessions that wait for their agents.
     pub programs: ExecSessions,
     /// Tunnels that wait for their agents.
     pub tunnels: TunnelSessions,
-    /// What this node heard of hosts while it leads.
+    /// The hosts' liveness, while this node is the leader.
     pub heard: Heard,
     /// Its contact with a quorum and with agents.
     pub quorum: Quorum,
     /// The traces in progress.
     pub traces: Traces,
-    /// Random text of this process.
+    /// A random ID of this process, to detect another process with the same identity.
     pub run: String,
-    /// TLS, with the keys that are pinned.
     pub tls: Arc<Tls>,
-    /// The machine's clocks, without long steps that only this one made.
+    /// The system clock without unconfirmed large steps.
     pub clock: SharedClock,
-    /// The same, for who decides about such steps.
+    /// The same clock by its concrete type, for confirming steps.
     pub steady: Arc<FilteredClock>,
     /// The platform's time.
     pub time: LogTime,
     /// Log lines and spans that wait for an agent.
     pub outboxes: Outboxes,
-    /// Tasks of the process.
     pub tasks: TaskGroup,
 }
 
-/// What `run` is told.
 #[derive(Debug)]
 pub struct RunOptions {
-    /// Address to listen on; absent = all at the port that others use.
+    /// The address to listen on; by default all addresses, at the advertised port.
     pub listen: Option<SocketAddr>,
-    /// Address at which others must know it; absent = not checked.
+    /// If set, it must equal the advertised address in the node file.
     pub advertise: Option<SocketAddr>,
-    /// Snapshots that it keeps.
     pub snapshots: snapshots::Schedule,
 }
 
-/// Runs until SIGTERM, or until something without which it must not go on has failed.
+/// Runs the coordinator until SIGTERM or a fatal error.
 ///
 /// # Errors
-/// It cannot start, or failed; [`Final`] if it would again.
+/// Startup or an essential task failed. The error is [`Final`] if a restart cannot help.
 pub async fn run(home: &DataDir, wish: &RunOptions, metrics: ListenAddress) -> Result<()> {
     let _lock = home.lock()?;
     // Before the port opens, so that a coordinator that responds there also has its admin socket and stops cleanly.
@@ -137,11 +130,10 @@ pub async fn run(home: &DataDir, wish: &RunOptions, metrics: ListenAddress) -> R
     wait_for_end(home, &parts, terminated).await
 }
 
-/// Lets the coordinator of this directory serve, and lead when it is elected. `open` opens the disk of its log, and says when
-/// snapshots of it are taken.
+/// Starts Raft, the RPC server and the leader task. `open` returns the log's disk and Raft's snapshot policy.
 ///
 /// # Errors
-/// It cannot start; [`Final`] if another start would end in the same way.
+/// Startup failed. The error is [`Final`] if a restart cannot help.
 pub async fn start(
     home: &DataDir,
     wish: &RunOptions,
@@ -170,7 +162,7 @@ pub async fn start(
     // Before the port opens: a join needs the CA key in the state.
     match home.bootstrap_ca()? {
         Some(ca) => form(home, &node, &parts, &ca).await?,
-        // A removal may have been interrupted.
+        // Deleting the bootstrap directory may have been interrupted.
         None => home.end_bootstrap()?,
     }
     let listen = wish.listen.unwrap_or_else(|| everywhere(node.advertise));
@@ -181,7 +173,7 @@ pub async fn start(
     Ok(parts)
 }
 
-/// All addresses of the kind that others use: a socket for IPv4 takes nobody who comes by IPv6.
+/// The wildcard address of the advertised address's family, because an IPv4 socket accepts no IPv6 connections.
 fn everywhere(advertise: SocketAddr) -> SocketAddr {
     let any = if advertise.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
     SocketAddr::new(any, advertise.port())
@@ -195,7 +187,7 @@ fn keep_time(parts: &Parts) {
     });
 }
 
-/// Takes archives away once nobody needs them.
+/// Starts the task that deletes unused image archives.
 fn sweep_images(parts: &Parts) {
     let (parts, stop) = (parts.clone(), parts.tasks.token());
     let tasks = parts.tasks.clone();
@@ -214,7 +206,7 @@ fn sweep_images(parts: &Parts) {
     });
 }
 
-/// An end after which a start would end in the same way: systemd does not try again.
+/// An error that a restart cannot fix. Its exit code tells systemd not to restart the service.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Final(String);
@@ -341,12 +333,12 @@ async fn serve(parts: &Parts, listen: SocketAddr) -> Result<()> {
     Ok(())
 }
 
-/// The first run of a new platform: a group of one, the platform's row, the CA's key sealed in the log.
+/// Bootstraps a new platform: creates a single-node group, the platform record, and the encrypted CA key in the log.
 async fn form(home: &DataDir, node: &NodeFile, parts: &Parts, ca: &muster_runtime::ca::Ca) -> Result<()> {
     let key = home.key()?.digest().to_string();
     let first = Node { id: node.node, endpoint: node.advertise.to_string(), key };
     if let Err(error) = parts.consensus.initialize(first).await {
-        // A first run that was interrupted: the group exists, the rest may be missing.
+        // After an interrupted first run the group exists, but the steps below may be missing.
         tracing::info!(%error, "the Raft group already exists");
     }
     let init = CommandKind::Init { id: node.platform_id.clone(), name: node.platform.clone() };
@@ -361,7 +353,7 @@ async fn form(home: &DataDir, node: &NodeFile, parts: &Parts, ca: &muster_runtim
     home.end_bootstrap()
 }
 
-/// A recorded one-shot: done already is as good as done now.
+/// Proposes a bootstrap command, and succeeds also if an earlier run has applied it.
 async fn once(proposer: &Proposer, what: CommandKind) -> Result<()> {
     match proposer.propose(&Command::from_actor("init", None, what)).await {
         Ok(_) | Err(ChangeError::Rejected(Rejected::Exists { .. } | Rejected::Stale { .. })) => Ok(()),
@@ -369,7 +361,7 @@ async fn once(proposer: &Proposer, what: CommandKind) -> Result<()> {
     }
 }
 
-/// Everything that only a leader does lives inside [`Leader`] and ends with its leadership.
+/// Starts the task that runs a [`Leader`] whenever this node is elected.
 fn lead(parts: &Parts) {
     let (parts, stop) = (parts.clone(), parts.tasks.token());
     let tasks = parts.tasks.clone();
@@ -398,7 +390,7 @@ async fn wait_for_end(home: &DataDir, parts: &Parts, terminated: impl Future<Out
         failure = failed(home, parts) => Some(failure),
     };
     match failure {
-        // In memory may be more than on disk: stop at once, hand nothing over.
+        // Memory may be ahead of the disk, so stop without transferring leadership.
         Some(reason) => {
             parts.consensus.halt().await;
             Err(reason)
@@ -410,7 +402,7 @@ async fn wait_for_end(home: &DataDir, parts: &Parts, terminated: impl Future<Out
     }
 }
 
-/// Resolves when the coordinator must not go on, with the reason; [`Final`] if another start would end in the same way.
+/// Resolves with the reason when the coordinator must stop. The error is [`Final`] if a restart cannot help.
 pub async fn failed(home: &DataDir, parts: &Parts) -> anyhow::Error {
     let node = match home.node() {
         Ok(node) => node,

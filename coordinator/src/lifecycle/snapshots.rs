@@ -17,20 +17,19 @@ use crate::lifecycle::data_dir::DataDir;
 use crate::lifecycle::run::Parts;
 use crate::rpc::identity::PROGRAM;
 
-/// Between two looks at the age of the newest one.
 const LOOK: Duration = Duration::from_secs(1);
 const SUFFIX: &str = ".muster-snapshot";
 
-/// How often, and how many are kept.
+/// The interval and retention of scheduled snapshots.
 #[derive(Debug, Clone, Copy)]
 pub struct Schedule {
-    /// Age of the newest one at which another is made, once as many are there as are kept; 0 = none are made.
+    /// The interval once `keep` snapshots exist; zero disables snapshots.
     pub every: Duration,
-    /// The newest ones that stay; 0 = none are made.
+    /// The number to retain; 0 disables snapshots.
     pub keep: usize,
 }
 
-/// Halvings of the age for a young platform: of six hours, ten seconds.
+/// The most times that the interval is halved, which turns six hours into ten seconds.
 const HALVINGS: usize = 11;
 
 impl Schedule {
@@ -38,14 +37,14 @@ impl Schedule {
         self.keep == 0 || self.every.is_zero()
     }
 
-    /// Age of the newest one at which another is made. With each one that is missing it is half as much: what an operator
-    /// sets up on the first day must not have to wait for the first evening.
+    /// The interval while `kept` snapshots exist. It is halved for each missing one, so that a new platform's setup is saved
+    /// promptly.
     fn due(self, kept: usize) -> Duration {
         self.every / (1 << self.keep.saturating_sub(kept).min(HALVINGS))
     }
 }
 
-/// The file; absent before the platform was made.
+/// Encodes the state as a snapshot file; `None` before the platform is initialized.
 #[must_use]
 pub fn file(state: &State, term: u64) -> Option<Vec<u8>> {
     let platform = state.platform.as_ref()?;
@@ -64,7 +63,7 @@ pub fn file(state: &State, term: u64) -> Option<Vec<u8>> {
     Some(snapshot_file::encode(head, &encode_state(state)))
 }
 
-/// Keeps the newest ones in `snapshots`; a full disk or the like is said, and tried again.
+/// Starts the task that saves scheduled snapshots in `snapshots/`. Failures are logged and retried.
 pub fn start(home: &DataDir, parts: &Parts, schedule: Schedule) {
     if schedule.is_off() {
         return;
@@ -89,7 +88,7 @@ async fn look(dir: &Path, parts: &Parts, schedule: Schedule) -> Result<()> {
     if !simulated::blocking(move || is_due(&at, schedule)).await?? {
         return Ok(());
     }
-    // What this one knew before it was away would be kept as the newest, and the oldest deleted for it.
+    // A lagging node would otherwise save stale state as the newest snapshot, and delete another for it.
     if parts.consensus.linearizable(LOOK).await.is_err() {
         return Ok(());
     }
@@ -97,7 +96,7 @@ async fn look(dir: &Path, parts: &Parts, schedule: Schedule) -> Result<()> {
     simulated::blocking(move || keep(&dir, schedule.keep, &state, term)).await?
 }
 
-/// Those that this coordinator keeps, newest first, each with what an operator chooses by. One that is damaged says so.
+/// One line per scheduled snapshot, newest first, with its age and either its header or its decoding error.
 ///
 /// # Errors
 /// The directory cannot be read.
@@ -119,7 +118,7 @@ fn line(at: SystemTime, path: &Path) -> Result<String> {
     Ok(format!("{}  {age} old  {what}", path.display()))
 }
 
-/// Newest first.
+/// The snapshot files with their modification times, newest first.
 fn kept(dir: &Path) -> Result<Vec<(SystemTime, PathBuf)>> {
     let mut all = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -133,20 +132,20 @@ fn kept(dir: &Path) -> Result<Vec<(SystemTime, PathBuf)>> {
     Ok(all)
 }
 
-/// Whether the newest one is old enough for another.
 fn is_due(dir: &Path, schedule: Schedule) -> Result<bool> {
     create_private_dir(dir)?;
     let kept = kept(dir)?;
     let Some((at, newest)) = kept.first() else { return Ok(true) };
     let Ok(age) = at.elapsed() else {
-        // The clock was set back. Counted as old, it would stay the newest, and each look would make another one.
+        // The clock was set back. A file dated in the future would stay the newest, and if it counted as due, every poll
+        // would save a snapshot.
         std::fs::File::open(newest)?.set_modified(SystemTime::now())?;
         return Ok(false);
     };
     Ok(age >= schedule.due(kept.len()))
 }
 
-/// Writes another one, and deletes the oldest beyond the `newest` ones.
+/// Saves a snapshot, and deletes all but the `newest` most recent ones.
 fn keep(dir: &Path, newest: usize, state: &State, term: u64) -> Result<()> {
     let Some(file) = file(state, term) else { return Ok(()) };
     let incarnation = state.platform.as_ref().map_or(0, |platform| platform.incarnation);
@@ -220,7 +219,7 @@ mod tests {
         assert!(after[0].0 < ahead && after[0].1 == left[0].1 && after.len() == 2, "{after:?}");
         std::fs::write(&left[1].1, "half").unwrap();
         let lines = list(&home).unwrap();
-        // What was damaged was written last, or at the same tick of the clock.
+        // The order is undefined, because the files may have the same modification time.
         let told = |name: &str, end: &str| lines.iter().any(|l| l.contains(name) && l.ends_with(end));
         assert!(told("000005.muster-snapshot", "old  platform shop  incarnation 1  index 5"), "{lines:?}");
         assert!(told("000004.muster-snapshot", "not a Muster snapshot"), "{lines:?}");

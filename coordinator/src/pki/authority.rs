@@ -26,23 +26,22 @@ use crate::lifecycle::init::certificate_life;
 
 pub use muster_core::state::CA_KEY;
 
-/// Name of the certificates of the CAs before a rebuild, which members of services trust too.
+/// The secret that holds the CA certificates from before a rebuild, which members continue to trust.
 pub const FORMER_CA: &str = "/ca-former";
 
 /// Bytes of a generated password before encoding: 192 bits.
 const PASSWORD_BYTES: usize = 24;
 
-/// A certificate, and the CAs that its holder is to trust.
+/// An issued certificate, and the CAs that its holder must trust.
 pub struct Given {
-    /// What was signed.
     pub certificate: PeerCertificate,
-    /// It as PEM; during a rotation with the word of the CA before.
+    /// The certificate as PEM. During a rotation, the new CA's cross-signed certificate follows it.
     pub pem: String,
-    /// The CAs as PEM, the one that signed it first.
+    /// The trusted CAs as PEM, starting with the issuer.
     pub ca_pem: String,
 }
 
-/// Opens secrets, makes them, signs certificates.
+/// Generates, encrypts and decrypts secrets, and signs certificates.
 #[derive(Clone)]
 pub struct Authority {
     ca_pem: Arc<str>,
@@ -53,7 +52,6 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// With this node's seal key.
     #[must_use]
     pub fn new(
         ca_pem: &str,
@@ -65,7 +63,7 @@ impl Authority {
         Self { ca_pem: Arc::from(ca_pem), seal: Arc::new(seal), replica, proposer, clock }
     }
 
-    /// All CAs that are trusted as PEM, the one that signs first.
+    /// The trusted CAs as PEM, starting with the current issuer.
     #[must_use]
     pub fn ca_pem(&self) -> String {
         self.trusted(&self.replica.state())
@@ -75,13 +73,13 @@ impl Authority {
         state.ca.as_ref().map_or_else(|| self.ca_pem.to_string(), |ca| ca.bundle())
     }
 
-    /// What opens secrets; for another coordinator only.
+    /// The key that decrypts all secrets. It may be sent only to a joining coordinator.
     #[must_use]
     pub fn seal_key(&self) -> &Secret<[u8; 32]> {
         self.seal.secret()
     }
 
-    /// Opens one secret; the CA's certificate is known by a name like theirs.
+    /// Decrypts a secret. The name `CA_SECRET` returns the trusted CA certificates instead.
     ///
     /// # Errors
     /// It does not exist, or was sealed with another key.
@@ -93,7 +91,7 @@ impl Authority {
         opened(state, &self.seal, name)
     }
 
-    /// A secret's value as the state holds it.
+    /// Encrypts a secret and encodes it as the state stores it.
     ///
     /// # Errors
     /// Sealing failed.
@@ -113,12 +111,12 @@ impl Authority {
     /// The command that stores a new key and a certificate for it.
     ///
     /// # Errors
-    /// The CA cannot be opened, or nothing can be signed or sealed.
+    /// The CA key cannot be decrypted, or signing or encryption failed.
     pub fn make_certificate(&self, need: &CertificateNeed) -> Result<CommandKind> {
         let (life, now, state) = (certificate_life(), self.clock.now_ms(), self.replica.state());
         let made = self.ca(&state)?.issue_service(&need.service, &need.names, life, now)?;
         let mut pem = Secret::new(made.pem.expose().clone());
-        // Clients elsewhere have the CA before until somebody brings them the new one.
+        // External clients trust only the previous CA until they are given the new one.
         if let Some(ca) = state.ca.as_ref().filter(|ca| outlives(ca.since, now)) {
             pem = Secret::new([pem.expose().as_str(), &ca.vouched].concat());
         }
@@ -149,10 +147,10 @@ impl Authority {
         Ok(Ca::from_pem(pem, &ca_key(state, &self.seal)?)?)
     }
 
-    /// The command that begins a rotation of the CA: another key and certificate, and the present one's word for them.
+    /// The command that starts a CA rotation. It holds a new CA, cross-signed by the current one.
     ///
     /// # Errors
-    /// The platform is not ready, or the CA cannot be opened or made.
+    /// The platform is not ready, the CA key cannot be decrypted, or the new CA cannot be created.
     pub fn new_ca(&self) -> Result<CommandKind> {
         let (state, now) = (self.replica.state(), self.clock.now_ms());
         let platform = &state.platform.as_ref().context("the platform is not ready")?.name;
@@ -169,7 +167,7 @@ impl Authority {
     /// Signs a certificate; it is recorded in the log before it is handed out.
     ///
     /// # Errors
-    /// The request is unusable, or the log does not take the record.
+    /// The CSR is invalid, or the record cannot be committed.
     pub async fn issue(&self, csr_pem: &str, identity: &Identity, actor: &str) -> Result<Given> {
         let state = self.replica.state();
         let issued = self.ca(&state)?.issue(csr_pem, identity, certificate_life(), self.clock.now_ms())?;
@@ -201,11 +199,11 @@ impl Authority {
         Some(issued.map(|issued| given(&state, issued, self.trusted(&state))))
     }
 
-    /// Signs a certificate that is the same for all repetitions of a call: it has the call's own serial and, if `expires`
-    /// tells when the first one ends, the same life. Does not record it.
+    /// Signs a certificate for a request that may be retried, without recording it. The serial number is derived from the
+    /// request ID; `expires` reproduces the validity period of the first attempt.
     ///
     /// # Errors
-    /// The request is unusable.
+    /// The CSR is invalid.
     pub fn sign_for_call(
         &self,
         csr_pem: &str,
@@ -225,8 +223,8 @@ impl Authority {
         Ok(given(&state, issued, self.trusted(&state)))
     }
 
-    /// Bytes that only coordinators can compute, always the same for the same `parts`: a repeated call gets the same
-    /// answer from every coordinator.
+    /// Derives a secret from `parts` and the seal key, so that a retried request gets the same result from every
+    /// coordinator.
     #[must_use]
     pub fn derived(&self, parts: &[&str]) -> Secret<[u8; 32]> {
         let mut said = Sha256::new();
@@ -241,12 +239,12 @@ impl Authority {
     /// The CA's digest, for tokens.
     ///
     /// # Errors
-    /// The CA cannot be opened.
+    /// The CA key cannot be decrypted.
     pub fn ca_digest(&self) -> Result<CaDigest> {
         Ok(self.ca(&self.replica.state())?.digest().clone())
     }
 
-    /// The digests that tokens may pin: of all CAs that are trusted.
+    /// The digests of all trusted CAs. A token may pin any of them.
     ///
     /// # Errors
     /// A certificate cannot be read.
@@ -254,20 +252,20 @@ impl Authority {
         Ok(CaFacts::all(&self.ca_pem())?.into_iter().map(|ca| ca.digest).collect())
     }
 
-    /// What everybody should have who follows a rotation; empty = there never was one.
+    /// The fingerprint of the current CA bundle, which nodes report once they use it. Empty before the first rotation.
     #[must_use]
     pub fn ca_mark(&self) -> String {
         self.replica.state().ca.as_ref().map(|ca| mark(&ca.bundle())).unwrap_or_default()
     }
 
-    /// The time, milliseconds since 1970.
+    /// The wall-clock time.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         Timestamp(self.clock.now_ms())
     }
 }
 
-/// Who trusts only the CA before believes a certificate of the new one if shown that one's word for it.
+/// During a rotation, appends the cross-signed CA certificate for peers that trust only the previous CA.
 fn given(state: &State, issued: Issued, ca_pem: String) -> Given {
     let rotating = state.ca.as_ref().filter(|ca| ca.rotation.is_some());
     let word = rotating.map_or("", |ca| ca.vouched.as_str());
@@ -286,10 +284,10 @@ fn ca_key(state: &State, seal: &SealKey) -> Result<Secret<String>> {
     Ok(Secret::new(key.context("the CA key is not text")?))
 }
 
-/// Certificates of services that the CAs before a rebuild signed are good until they are renewed, and no longer than one lives.
+/// The CAs from before a rebuild, for one certificate lifetime after it. Services use their certificates until renewal.
 fn former_cas(state: &State, seal: &SealKey, now_ms: u64) -> Result<Secret<Vec<u8>>> {
     match state.secrets.get(FORMER_CA) {
-        // One that an earlier version wrote has no time.
+        // Earlier versions stored no timestamp.
         Some(row) if row.changed == Timestamp(0) || outlives(row.changed, now_ms) => {
             opened(state, seal, FORMER_CA)
         }
@@ -297,16 +295,16 @@ fn former_cas(state: &State, seal: &SealKey, now_ms: u64) -> Result<Secret<Vec<u
     }
 }
 
-/// Something of the CA before may still be good: it was replaced less than a certificate's life ago.
+/// Whether a certificate from a CA that was replaced at this time can still be valid.
 fn outlives(replaced: Timestamp, now_ms: u64) -> bool {
     now_ms < replaced.after(LEAF_LIFE.into()).0
 }
 
-/// Signs a certificate for a coordinator that does not run, and whose own files have an earlier CA than this state. Does not
-/// record it. Absent = this state's CA is the earlier one.
+/// Signs a certificate with the state's CA for a stopped coordinator whose `own` CA is older, without recording it. Returns
+/// `None` if the state's CA is the older one.
 ///
 /// # Errors
-/// The request is unusable, or the CA cannot be opened.
+/// The CSR is invalid, or the CA key cannot be decrypted.
 pub(crate) fn catch_up(
     state: &State,
     seal: &SealKey,
@@ -325,15 +323,16 @@ pub(crate) fn catch_up(
     Ok(Some(given(state, issued, present.bundle())))
 }
 
-/// Whether the CA of this state is the one that signs among these certificates.
+/// Whether the state's CA is the issuer, that is the first certificate, of the bundle `trusted`.
 ///
 /// # Errors
-/// The CA's key cannot be opened: the state was sealed with another key.
+/// The CA key cannot be decrypted, because the state was encrypted with another seal key.
 pub(crate) fn signs(state: &State, seal: &SealKey, trusted: &str) -> Result<bool> {
     if let Some(ca) = &state.ca {
         let same = trusted.starts_with(ca.pem.trim());
         if same {
-            // Anybody may have its certificate. A coordinator that cannot open its key opens no secret, and signs nothing.
+            // The certificate is public, so also check the seal key. Without it, the coordinator can neither decrypt nor
+            // sign.
             ca_key(state, seal)?;
         }
         return Ok(same);
@@ -341,8 +340,8 @@ pub(crate) fn signs(state: &State, seal: &SealKey, trusted: &str) -> Result<bool
     Ok(!state.secrets.contains_key(CA_KEY) || Ca::from_pem(trusted, &ca_key(state, seal)?).is_ok())
 }
 
-/// What a sealed value is bound to, so that it cannot be put in the place of another secret. The next and the previous
-/// value of a secret may become its present one.
+/// The associated data for encrypting a secret, which prevents substituting another secret's ciphertext. It omits the `@`
+/// suffix, because a next or previous value can become the current one.
 pub(crate) fn bound_to(name: &str) -> &[u8] {
     name.split('@').next().unwrap_or(name).as_bytes()
 }

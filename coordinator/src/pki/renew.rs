@@ -12,16 +12,14 @@ use muster_runtime::tasks::OnError;
 use crate::lifecycle::data_dir::{DataDir, Known, NodeFile};
 use crate::lifecycle::run::Parts;
 
-/// Between two looks.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// After something could not be stored: what keeps it from that, such as a full disk, lasts.
+/// The delay after a failure, whose cause, such as a full disk, usually persists.
 const AGAIN: Duration = Duration::from_secs(2);
 
-/// Longest wait for the state that a majority agrees on.
+/// Timeout of the linearizable read before a renewal.
 const FRESH: Duration = Duration::from_secs(5);
 
-/// Starts the task.
 pub fn start(home: &DataDir, node: &NodeFile, parts: &Parts) {
     let (home, parts, mut node) = (home.clone(), parts.clone(), node.clone());
     node.has_log = true;
@@ -50,10 +48,10 @@ pub fn start(home: &DataDir, node: &NodeFile, parts: &Parts) {
     });
 }
 
-/// A platform that was off for months starts again by the pinned keys: they must be on disk.
+/// Pins and stores the members' keys. A platform that was off until its certificates expired needs them to restart.
 fn follow_group(home: &DataDir, node: &mut NodeFile, parts: &Parts) -> Result<()> {
     let members = parts.consensus.status().members;
-    // What a joiner has read of the log may be of a time before it came: it was told of those who are there now.
+    // A joining node may have replayed only memberships older than the list in its join reply.
     if !members.iter().any(|member| member.node.id == node.node) {
         return Ok(());
     }
@@ -68,7 +66,7 @@ fn follow_group(home: &DataDir, node: &mut NodeFile, parts: &Parts) -> Result<()
     Ok(())
 }
 
-/// What could not be stored does not count as known: the next look stores it.
+/// Updates `node` only after the file is written, so that the next poll retries a failure.
 fn remember(home: &DataDir, node: &mut NodeFile, known: Vec<Known>) -> Result<()> {
     let newer = NodeFile { known, ..node.clone() };
     home.store_node(&newer)?;
@@ -76,7 +74,7 @@ fn remember(home: &DataDir, node: &mut NodeFile, known: Vec<Known>) -> Result<()
     Ok(())
 }
 
-/// Raft knows only numbers and addresses. It is told once, and again after an upgrade from a version that did not.
+/// Records this coordinator's name in the state if it is missing there. The Raft membership has no names.
 async fn tell_name(node: &NodeFile, parts: &Parts) {
     let member = parts.consensus.status().members.iter().any(|member| member.node.id == node.node);
     let known = parts.replica.state().coordinators.get(&node.node) == Some(&node.name);
@@ -89,7 +87,7 @@ async fn tell_name(node: &NodeFile, parts: &Parts) {
     }
 }
 
-/// A rotation of the CA waits for the word of every coordinator.
+/// Records that this coordinator has switched to the new CA. A rotation waits for every coordinator.
 async fn tell_ca(node: &NodeFile, parts: &Parts) {
     let (state, mark) = (parts.replica.state(), parts.authority.ca_mark());
     let Some(credentials) = parts.tls.credentials().filter(|ours| ours.ca() == mark) else { return };
@@ -105,7 +103,7 @@ async fn tell_ca(node: &NodeFile, parts: &Parts) {
     }
 }
 
-/// Also under a number that only a repeated join gave to this key: nobody else will ever speak for that.
+/// Whether `follower` is this node, including an extra ID that a repeated join gave its key and no other node will confirm.
 fn is_ours(state: &State, node: &NodeFile, key: &str, follower: &CaFollower) -> bool {
     let CaFollower::Coordinator(number) = follower else { return false };
     let subject = format!("/coordinator/{number}");
@@ -124,14 +122,14 @@ async fn renew(home: &DataDir, parts: &Parts) -> Result<()> {
     if !due() || parts.consensus.leader().is_none() {
         return Ok(());
     }
-    // A log that is still being read may tell of CAs that nobody trusts any more.
+    // A partly replayed log may name CAs that are no longer trusted.
     parts.consensus.linearizable(FRESH).await?;
     if !due() {
         return Ok(());
     }
-    // What is no longer trusted must not wait for a new certificate; what is now, everybody may show at once.
+    // Update trust first: dropping the old CA and accepting the new one must not wait for the renewal.
     parts.tls.trust().replace(&[parts.authority.ca_pem()])?;
-    // Each one that is made stays in the state for a year, whether it can be stored here or not.
+    // Every issued certificate stays in the state for a year, so first check that it can be stored.
     home.store_certificate_again()?;
     let key = NodeKey::load(&home.path("node.key"))?;
     let who = certificate.identity.clone();

@@ -1,4 +1,4 @@
-//! Which certificates were revoked, as the replicated state says.
+//! Checks certificates against the revocations in the replicated state.
 
 use std::sync::Arc;
 
@@ -12,15 +12,14 @@ use muster_runtime::tls::PinnedKeys;
 
 use crate::cluster::replica::Replica;
 
-/// After a rotation it takes a moment until no coordinator trusts the CA before, and its last connections are cut.
+/// The time after a rotation for all coordinators to drop the previous CA and close its connections.
 const CUT_OFF: Millis = Millis(60_000);
 
-/// Reads the state of this node.
+/// The revocation check, based on this node's replica.
 #[derive(Debug)]
 pub struct Revoked {
-    /// The state.
     pub replica: Replica,
-    /// The keys of the group's members: the state forgets certificates in time, and a joiner has not read of all yet.
+    /// The Raft members' keys, which always count as known: the state prunes old certificates, and a joining node lags.
     pub members: Arc<PinnedKeys>,
 }
 
@@ -30,14 +29,14 @@ impl Revocations for Revoked {
         let key = certificate.key.as_str();
         let member =
             || certificate.identity.role == Role::Coordinator && self.members.contains(&certificate.key);
-        // A thief who has renewed holds a newer certificate of the same key: the key is what was lost.
+        // Revocation applies to the key, because a thief may have renewed the certificate.
         let mut of_key = state.certificates.values().filter(|row| row.key_digest == key);
         of_key.any(|row| row.revoked.is_some())
             || (state.ca.is_some() && !known(&state, certificate) && !member() && rotates(&state))
     }
 }
 
-/// Whether the platform itself gave this key a certificate, and for whom this one names.
+/// Whether the platform issued a certificate for this key and this identity.
 fn known(state: &State, certificate: &PeerCertificate) -> bool {
     let (who, key) = (&certificate.identity, certificate.key.as_str());
     let subject = who.uri();
@@ -46,9 +45,9 @@ fn known(state: &State, certificate: &PeerCertificate) -> bool {
         || state.hosts.iter().any(|(id, host)| host.key_digest == key && is_host(id.as_str()))
 }
 
-/// While the CA before is trusted, its key may be a thief's, and its word is not enough, on connections that are open too.
-/// Later it must be again: a coordinator that was away does not know the keys of those who came meanwhile, and could not
-/// follow a leader among them.
+/// Whether a rotation is in progress or has just ended. The previous CA's key may be stolen, so during that time only known
+/// keys are accepted, on open connections too. Afterwards a signature must suffice again, or a coordinator that was offline
+/// could not follow a leader that joined in its absence.
 fn rotates(state: &State) -> bool {
     let ended = || state.events.iter().rev().find(|event| event.has(Signal::CaRotated));
     state.ca.as_ref().is_some_and(|ca| ca.rotation.is_some())

@@ -107,7 +107,7 @@ pub const ROWS: &[(&str, Rule)] = &[
     ("/muster.raft.v1.Raft/ReadIndex", COORDINATORS),
 ];
 
-/// The table.
+/// Builds the access table from [`ROWS`].
 ///
 /// # Errors
 /// A method has two rows.

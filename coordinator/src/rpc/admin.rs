@@ -1,6 +1,6 @@
 //! `muster-coordinator admin`: lets root on a coordinator issue and revoke operator certificates over a local socket.
 //!
-//! The socket lies in the coordinator's own directory (0700): who can connect is root already.
+//! The socket is in the data directory (mode 0700), so it needs no further authentication.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -22,13 +22,13 @@ use crate::lifecycle::data_dir::DataDir;
 use crate::lifecycle::run::Parts;
 
 const SOCKET: &str = "admin.sock";
-/// Longest request or answer.
+/// The longest request or response, in bytes.
 const LINE_MAX: u64 = 64 * 1024;
-/// Longest reason of a revocation, bytes.
+/// The longest reason for a revocation, in bytes.
 const WHY_MAX: usize = 200;
-/// In the audit log.
+/// The actor's name in the audit log.
 const ROOT: &str = "root on a coordinator";
-/// Longest wait for either.
+/// Timeout of a request, on both sides of the socket.
 const WITHIN: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ enum Answer {
 /// Creates the admin socket. Connections wait until [`serve`] accepts them.
 ///
 /// # Errors
-/// The socket cannot be made.
+/// The socket cannot be created.
 pub fn bind(home: &DataDir) -> Result<UnixListener> {
     let path = home.path(SOCKET);
     match std::fs::remove_file(&path) {
@@ -136,7 +136,7 @@ async fn issue(name: &Name, role: Role, csr_pem: &str, parts: &Parts) -> Result<
     })
 }
 
-/// The other end of `admin issue`: asks the running coordinator and writes a context file.
+/// The client of `admin issue`: requests a certificate from the running coordinator and writes a context file.
 ///
 /// # Errors
 /// No coordinator runs here, it refuses, or the file cannot be written.
@@ -152,14 +152,14 @@ pub async fn ask_issue(home: &DataDir, name: &Name, role: Role, out: &Path) -> R
     Ok(context.store(out)?)
 }
 
-/// A certificate's serial number as it is recorded, of what `openssl x509 -noout -serial` prints.
+/// Converts the output of `openssl x509 -noout -serial` to the stored form of a serial number.
 #[must_use]
 pub fn serial_of(printed: &str) -> String {
     let text = printed.trim().to_ascii_lowercase();
     text.strip_prefix("serial=").unwrap_or(&text).to_owned()
 }
 
-/// The other end of `admin revoke`. Open connections of the certificate end within two seconds.
+/// The client of `admin revoke`. Connections that use the certificate are closed within two seconds.
 ///
 /// # Errors
 /// No coordinator runs here, or it refuses.

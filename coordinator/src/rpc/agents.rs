@@ -1,5 +1,5 @@
-//! An agent's session: first Hello, then beats and reports in, plans and log requests out. An agent speaks only for
-//! the host that its certificate names.
+//! The `Agents` service. After the hello, a session receives heartbeats and reports, and sends plans and log requests. An
+//! agent can act only for the host that its certificate names.
 
 mod report;
 mod telemetry;
@@ -38,38 +38,33 @@ use crate::rpc;
 use crate::rpc::intake::Intake;
 use muster_runtime::spool::Spool;
 
-/// Beats a second are two.
+/// The heartbeat interval.
 const BEAT_EVERY_MS: u32 = 500;
 /// Longest wait for the first message.
 const HELLO: std::time::Duration = std::time::Duration::from_secs(5);
-/// Longest text about an image.
+/// The longest status message about an image.
 const TEXT_LEN_MAX: usize = 500;
-/// Characters of the mark of CAs.
+/// The length of a CA bundle's fingerprint.
 const MARK_LEN: usize = 16;
-/// Features that an agent is believed to have.
+/// The most features accepted from an agent.
 const FEATURES_MAX: usize = 64;
-/// Longest `boot` text.
+/// The longest boot ID or feature name, in bytes.
 const BOOT_LEN_MAX: usize = 64;
 
 /// Serves agents.
 pub struct AgentSessions {
-    /// Raft, for hints.
     pub consensus: Consensus,
-    /// The state.
     pub replica: Replica,
-    /// The table of sessions.
     pub sessions: Sessions,
-    /// Images on their way to hosts.
+    /// Image transfers to hosts.
     pub pushes: Pushes,
-    /// Their archives.
+    /// The archives of those transfers.
     pub spool: Spool,
-    /// Programs that operators run inside members.
+    /// `muster exec` sessions that wait for their agents.
     pub programs: ExecSessions,
     /// Tunnels that wait for their agents.
     pub tunnels: TunnelSessions,
-    /// The time.
     pub clock: SharedClock,
-    /// Tasks of the process.
     pub tasks: TaskGroup,
     /// For metrics, logs and traces.
     pub parts: Parts,
@@ -103,7 +98,7 @@ impl Agents for AgentSessions {
         };
         let features = hello.features.into_iter().filter(|feature| feature.len() <= BOOT_LEN_MAX);
         self.sessions.announce(&host, number, features.take(FEATURES_MAX).collect());
-        // The state is looked at after the session is in the table: a leader has applied what makes it lead.
+        // Check only now: sessions open after the leader has applied all earlier terms, so the state is current.
         if !self.replica.state().hosts.contains_key(&host) {
             self.sessions.end(&host, number);
             return Err(Status::permission_denied("this host was removed from the platform"));
@@ -246,14 +241,14 @@ struct Reader {
     to: mpsc::Sender<ToAgent>,
 }
 
-/// As far as it can be one: whatever else is said is not kept.
+/// The heartbeat's CA fingerprint; empty if it has the wrong length.
 fn ca_of(beat: &Beat) -> String {
     if beat.ca.len() == MARK_LEN { beat.ca.clone() } else { String::new() }
 }
 
 impl Reader {
     async fn run(self, mut incoming: Streaming<FromAgent>) -> Result<(), Status> {
-        // Every end, clean or not, means "disconnected"; the sweep of connections and keepalive bound its delay.
+        // Any end of the stream is a disconnect. Keepalives and the connection sweep bound the time to notice it.
         while let Ok(Some(FromAgent { message: Some(message) })) = incoming.message().await {
             if !self.take(message).await {
                 break;
@@ -263,7 +258,7 @@ impl Reader {
         Ok(())
     }
 
-    /// False = the session is over.
+    /// Handles one message. Returns `false` if the session has ended.
     async fn take(&self, message: from_agent::Message) -> bool {
         match message {
             from_agent::Message::Hello(_) => false,
@@ -275,7 +270,7 @@ impl Reader {
                 known && self.to.send(ToAgent { message: Some(ack) }).await.is_ok()
             }
             from_agent::Message::Report(json) => {
-                // A long one takes a processor for a while, and Raft must not wait for that.
+                // Decoding a large report is CPU-bound, and must not block Raft's tasks.
                 let read = simulated::in_place(|| report::read(&json, &self.replica.state(), &self.host));
                 match read {
                     Ok(report) => self.sessions.report(&self.host, self.number, report),

@@ -1,4 +1,4 @@
-//! What operators ask and tell. Reads are linearizable on every coordinator; changes are forwarded to the leader.
+//! The `Control` service for operators. Reads are linearizable on every coordinator; changes are forwarded to the leader.
 
 mod activity;
 mod adopt;
@@ -71,7 +71,7 @@ use crate::rpc::validate::{self, judge_with};
 use client::Client;
 use fields::{actor, audited, caller, limited, name};
 
-/// Longest wait for a state that reflects everything acknowledged before the call.
+/// Timeout of a linearizable read.
 const READ: Duration = Duration::from_secs(5);
 /// The same before the last known state is returned instead.
 const READ_OR_STALE: Duration = Duration::from_millis(400);
@@ -85,19 +85,18 @@ type Outputs = Pin<Box<dyn Stream<Item = Result<pb::ExecOutput, Status>> + Send>
 /// Serves operators.
 pub struct Controls {
     parts: Parts,
-    /// Held while a spec is judged: one that is as large as it may be takes a processor for a while, and memory.
+    /// Serializes the validation and planning of specs, because a large one takes much CPU time and memory.
     judging: Mutex<()>,
     audit: Arc<dyn Audit>,
 }
 
 impl Controls {
-    /// With these parts.
     #[must_use]
     pub const fn new(parts: Parts, audit: Arc<dyn Audit>) -> Self {
         Self { parts, audit, judging: Mutex::const_new(()) }
     }
 
-    /// The state with everything that was acknowledged before the call.
+    /// A linearizable read: the state includes every change acknowledged before the call.
     async fn read(&self) -> Result<Arc<State>, Status> {
         self.parts.consensus.linearizable(READ).await.map_err(|error| errors::read(&error))?;
         Ok(self.parts.replica.state())
@@ -572,7 +571,7 @@ impl Control for Controls {
     async fn what_if(&self, request: Request<pb::WhatIfRequest>) -> Result<Response<pb::View>, Status> {
         let request = request.into_inner();
         let state = self.read().await?;
-        // Nobody else knows which coordinators are silent already.
+        // Only the leader knows which coordinators are already unreachable.
         self.must_lead()?;
         let coordinators = group::views(&self.parts.consensus);
         if !request.coordinators.is_empty() {
@@ -703,7 +702,7 @@ impl Control for Controls {
     }
 }
 
-/// The hosts that a question is about, each once.
+/// The hosts whose loss a what-if request assumes, without duplicates.
 fn lost_hosts(state: &State, request: &pb::WhatIfRequest) -> Result<Vec<HostId>, Status> {
     if !request.zone.is_empty() {
         let inside = state.hosts.iter().filter(|(_, host)| host.zone == request.zone);
@@ -722,7 +721,7 @@ fn lost_hosts(state: &State, request: &pb::WhatIfRequest) -> Result<Vec<HostId>,
     if found.is_empty() { Err(Status::invalid_argument("hosts: specify at least one")) } else { Ok(found) }
 }
 
-/// The number of a coordinator that a question is about, by its endpoint, its number or its name.
+/// Resolves a coordinator's endpoint, number or name in a what-if request to its node ID.
 fn lost_coordinator(state: &State, wanted: &str, all: &[CoordinatorView]) -> Result<u64, Status> {
     let is_it = |one: &&CoordinatorView| one.endpoint == wanted || one.id.to_string() == wanted;
     if let Some(one) = all.iter().find(is_it) {
@@ -768,7 +767,7 @@ mod tests {
             reachable: None,
         };
         let (all, mut state) = ([1, 7, 9].map(one), State::default());
-        // The last one is no member any more, only its keys still count.
+        // The last one has left the group, but its keys are not revoked yet.
         for (node, name) in [(1, "a"), (7, "b"), (9, "b"), (5, "a")] {
             state.coordinators.insert(node, Name::new(name).expect("a name"));
         }

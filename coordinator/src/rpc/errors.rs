@@ -8,11 +8,11 @@ use tonic::{Code, Status};
 
 use crate::cluster::proposer::ChangeError;
 
-/// Longest list of mistakes, in bytes. It travels in a header, where one may take three, and a client reads no more than 16 KiB
-/// of headers.
+/// The longest list of errors, in bytes. It is sent in a header, where percent-encoding can triple it, and clients accept 16
+/// KiB of headers.
 const LIST_LEN_MAX: usize = 5_000;
 
-/// What is wrong with something that was written, one mistake a line: as many as fit, and how many more there are.
+/// An `InvalidArgument` status with one error per line: as many as fit, then the number omitted.
 #[must_use]
 pub fn mistakes(mut lines: Vec<String>) -> Status {
     let mut length = 0;
@@ -29,7 +29,7 @@ pub fn mistakes(mut lines: Vec<String>) -> Status {
     Status::invalid_argument(lines.join("\n"))
 }
 
-/// A change that did not happen.
+/// The status for a failed proposal.
 #[must_use]
 pub fn change(error: &ChangeError) -> Status {
     match error {
@@ -69,13 +69,13 @@ fn code(rejected: &Rejected) -> Code {
     }
 }
 
-/// A read that is not possible now.
+/// The status for a failed linearizable read.
 #[must_use]
 pub fn read(error: &ReadError) -> Status {
     Status::unavailable(error.to_string())
 }
 
-/// Anything unexpected, with its causes.
+/// The status for an unexpected error, with its causes. A [`ChangeError`] keeps its own status.
 #[must_use]
 pub fn internal(error: &anyhow::Error) -> Status {
     match error.downcast_ref::<ChangeError>() {
@@ -84,7 +84,7 @@ pub fn internal(error: &anyhow::Error) -> Status {
     }
 }
 
-/// Only the leader can answer this; the caller finds its address in the metadata.
+/// A redirect to the leader, whose address is in the `muster-leader` metadata.
 #[must_use]
 pub fn not_leader(leader: Option<&str>) -> Status {
     let mut status = Status::unavailable(match leader {

@@ -1,4 +1,4 @@
-//! Joining and renewing: who gets a certificate, and for which name.
+//! The `Identity` service: version negotiation, joins and certificate renewal.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -34,39 +34,35 @@ use crate::lifecycle::init::certificate_life;
 use crate::pki::authority::Authority;
 use crate::rpc::errors;
 
-/// What this program says that it is.
+/// The name and version that this binary reports.
 pub const PROGRAM: &str = concat!("muster-coordinator ", env!("CARGO_PKG_VERSION"));
 
-/// Certificates that one key gets by [`IdentityService::renew`] within an hour, or a third of their life.
+/// The most certificates that [`IdentityService::renew`] allows one key per hour, or per third of their lifetime if shorter.
 const RENEWALS_MAX: usize = 8;
 const HOUR: Duration = Duration::from_secs(3600);
-/// What a host does whose key was revoked.
+/// The hint for a host whose key was revoked.
 const NEW_HOST_KEY: &str = "run `muster-agent uninstall --yes`, which stops its members and keeps their data, then join as a new \
      host without --adopt";
-/// What a coordinator does whose key was revoked.
+/// The hint for a coordinator whose key was revoked.
 const NEW_COORDINATOR_KEY: &str =
     "move the coordinator's state directory (/var/lib/muster/coordinator) away and join again";
 
 /// Most labels of a host.
 const LABELS_MAX: usize = 64;
-/// Longest wait for a change of the group.
+/// Timeout of a membership change or linearizable read.
 const GROUP: Duration = Duration::from_secs(5);
 
-/// Answers joiners and holders of certificates.
+/// Serves joining nodes and certificate holders.
 pub struct Identities {
-    /// Raft.
     pub consensus: Consensus,
-    /// The state.
     pub replica: Replica,
-    /// Changes.
     pub proposer: Proposer,
-    /// Certificates.
     pub authority: Authority,
-    /// Those who were refused.
+    /// Records denied requests.
     pub audit: Arc<dyn Audit>,
-    /// Random text of this process.
+    /// A random ID of this process, to detect another process with the same identity.
     pub run: String,
-    /// Others ask it about theirs.
+    /// Confirms the clock steps of peers.
     pub clock: Arc<FilteredClock>,
 }
 
@@ -135,7 +131,7 @@ impl IdentityService for Identities {
     async fn renew(&self, request: Request<pb::RenewRequest>) -> Result<Response<pb::RenewReply>, Status> {
         let old = access::certificate(&request)?.clone();
         let csr = request.into_inner().csr_pem;
-        // The new certificate must be for the same key: an expired one proves nothing about another.
+        // The key must stay the same: the old certificate may have expired, and cannot vouch for another key.
         if request_key(&csr)? != old.key.as_str() {
             return Err(Status::permission_denied(
                 "a certificate can be renewed only for the same key; join again to change the key",
@@ -175,10 +171,10 @@ fn refused_request(error: &anyhow::Error) -> Status {
     }
 }
 
-/// The newest protocol that both sides speak.
+/// The newest protocol version that both sides support.
 ///
 /// # Errors
-/// There is none; both ranges are named.
+/// The ranges do not overlap.
 pub fn agree(min: u32, max: u32) -> Result<u32, Status> {
     let protocol = max.min(PROTOCOL_MAX);
     if protocol < min.max(PROTOCOL_MIN) {
@@ -206,8 +202,8 @@ impl Identities {
         self.consensus.status().members.into_iter().map(endpoint).collect()
     }
 
-    /// Whether nobody takes a connection where the coordinator with this key is known to listen. No more is
-    /// asked for: one that is only slow is there. Others than coordinators are not looked for.
+    /// Whether a TCP connection to the coordinator with this key fails. Nothing is sent, so a slow peer counts as reachable.
+    /// Returns `false` for a key that is not a member's.
     async fn cannot_reach(&self, key: &str) -> bool {
         let members = self.consensus.status().members;
         let Some(member) = members.iter().find(|member| member.node.key == key) else { return false };
@@ -221,8 +217,8 @@ impl Identities {
         Ok((platform.id.clone(), platform.name.clone()))
     }
 
-    /// Looks at a token before anything is proposed: guesses of outsiders must not fill the log. Whether it can still
-    /// be used is decided when the entry is applied.
+    /// Checks that a token exists before anything is proposed, so that guesses cannot fill the log. Whether it is still
+    /// usable is decided when the entry is applied.
     async fn checked_token(&self, join: &pb::JoinRequest) -> Result<JoinToken, Status> {
         let token: JoinToken = join.token.parse().map_err(|e| Status::invalid_argument(format!("{e}")))?;
         let leads = self.consensus.watch_leadership().borrow().am_leader;
@@ -246,7 +242,7 @@ impl Identities {
         Ok(token)
     }
 
-    /// Each renewal stays in the state for a year.
+    /// Limits the rate of renewals, because each certificate stays in the state for a year.
     fn refuse_too_many(&self, key: &KeyDigest) -> Result<(), Status> {
         let life = certificate_life();
         let since = self.authority.now().0.saturating_sub(Millis::from(HOUR.min(life / 3)).0);
@@ -261,7 +257,7 @@ impl Identities {
         )))
     }
 
-    /// Said before the token is used up: everything else would be refused afterwards.
+    /// Rejects a revoked key before the token is consumed, since the node could do nothing after joining.
     fn refuse_revoked(&self, key: &str, remedy: &str) -> Result<(), Status> {
         let state = self.replica.state();
         if state.certificates.values().any(|row| row.key_digest == key && row.revoked.is_some()) {
@@ -270,7 +266,7 @@ impl Identities {
         Ok(())
     }
 
-    /// Uses the token up for this key. Of two users exactly one gets through; the same key may repeat it.
+    /// Consumes the token for this key. Only one key can succeed, but that key may retry.
     async fn use_token(&self, token: &JoinToken, role: TokenRole, user: &str) -> Result<u64, Status> {
         let what = CommandKind::UseToken { hash: token.hash().to_string(), role, user: user.to_owned() };
         let command = Command::from_actor(format!("joiner {}", &user[..16.min(user.len())]), None, what);
@@ -295,7 +291,7 @@ impl Identities {
         let id = HostId::new(&key[..16]).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let mut labels = checked_labels(join.labels)?;
         let mut zone = checked_zone(join.zone)?;
-        // One that joins again keeps what it does not say.
+        // A rejoining host keeps its zone and labels unless it specifies new ones.
         if let Some(known) = self.replica.state().hosts.get(&id) {
             if zone.is_empty() {
                 zone.clone_from(&known.zone);
@@ -330,7 +326,7 @@ impl Identities {
         })
     }
 
-    /// After a recovery a host that is not known may have joined before.
+    /// The command that registers a host. After a recovery, an unknown host may have joined earlier and already run members.
     fn registration(&self, host: HostRegistration) -> CommandKind {
         let state = self.replica.state();
         let recovered = state.platform.as_ref().is_some_and(|platform| platform.incarnation > 1);
@@ -338,7 +334,7 @@ impl Identities {
         if found { CommandKind::RegisterFoundHost(host) } else { CommandKind::RegisterHost(host) }
     }
 
-    /// Said before the token is used up, so that a mistyped name does not cost a token.
+    /// Rejects a duplicate name before the token is consumed.
     fn refuse_taken_name(&self, name: &Name, id: &HostId) -> Result<(), Status> {
         let state = self.replica.state();
         match state.host_named(name) {
@@ -367,7 +363,7 @@ impl Identities {
             return Err(Status::already_exists(why));
         }
         let known = members.iter().find(|member| member.node.key == key);
-        // The entry's index is a number that no other coordinator ever had. Who asks again keeps the first one.
+        // The entry's index is a node ID that was never used. A retry keeps the ID of the first attempt.
         let used_at = self.use_token(token, TokenRole::Coordinator, &key).await?;
         let before = known.map(|known| known.node.id).or_else(|| number_of(&self.replica.state(), &key));
         let node = before.unwrap_or(used_at);
@@ -395,15 +391,15 @@ impl Identities {
     }
 }
 
-/// A person whose last certificate is no longer in the state is on no list, and nobody can revoke him: he must not come back by
-/// himself.
+/// Whether an operator's certificate has expired and its key was pruned from the state. Such a key can be neither listed nor
+/// revoked, so it must not be renewed.
 fn is_forgotten(state: &State, old: &PeerCertificate, now: Timestamp) -> bool {
     let person = old.identity.role.is_client();
     let known = || state.certificates.values().any(|row| row.key_digest == old.key.as_str());
     person && old.expired(now.0) && !known()
 }
 
-/// Why nobody with this key can join at this address; absent = he can, also once more.
+/// Why a coordinator with this key cannot join at this address, if so. A learner may repeat its join.
 fn taken(members: &[Member], key: &str, endpoint: &str) -> Option<String> {
     let Some(known) = members.iter().find(|member| member.node.key == key) else {
         let there = members.iter().find(|member| member.node.endpoint == endpoint)?.node.id;
@@ -427,20 +423,20 @@ fn taken(members: &[Member], key: &str, endpoint: &str) -> Option<String> {
     })
 }
 
-/// The number that this key was given before without becoming a coordinator. Who was one never gets the same number again.
+/// The node ID that an incomplete join gave this key. The ID of a completed join is never reused.
 fn number_of(state: &State, key: &str) -> Option<u64> {
     let of_key = state.certificates.values().filter(|row| row.key_digest == key);
     let mut numbers = of_key.filter_map(|row| row.subject.rsplit_once("/coordinator/")?.1.parse().ok());
     numbers.find(|number| !state.coordinators.contains_key(number))
 }
 
-/// Digest of the key that a request is for; the CA checks its signature later.
+/// The digest of a CSR's public key. The CA verifies the signature later.
 fn request_key(csr_pem: &str) -> Result<String, Status> {
     let key = muster_runtime::ca::request_key(csr_pem);
     key.map(|digest| digest.to_string()).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-/// An empty one was not said.
+/// Validates a zone; empty means unspecified.
 fn checked_zone(zone: String) -> Result<String, Status> {
     if zone.is_empty() || is_label(&zone) {
         return Ok(zone);

@@ -22,7 +22,6 @@ pub struct Intake<'a> {
     pub spool: &'a Spool,
     /// Their orders.
     pub pushes: &'a Pushes,
-    /// Tasks of the process.
     pub tasks: &'a TaskGroup,
 }
 

@@ -13,21 +13,21 @@ use tokio::time::Instant;
 
 use crate::cluster::proposer::Proposer;
 
-/// Refusals that wait to be written.
+/// The capacity of the queue of unwritten refusals.
 const WAITING: usize = 64;
-/// Between two entries.
+/// Minimum time between entries.
 const PACE: Duration = Duration::from_millis(500);
 /// Longest entry, in characters.
 const TEXT_MAX: usize = 300;
-/// Between two entries about the same.
+/// Minimum time between entries for the same caller and reason.
 const SAME: Duration = Duration::from_secs(3_600);
-/// An entry is remembered for so long: whoever goes on meanwhile is counted.
+/// How long repetitions are counted after an entry.
 const REMEMBERED: Duration = Duration::from_secs(7_200);
-/// Entries that are remembered about callers who proved nothing, and about others.
+/// The most cases tracked for unauthenticated and for authenticated callers.
 const UNPROVEN_MAX: usize = 50;
 const PROVEN_MAX: usize = 1_000;
 
-/// Passes refusals on without blocking; counts those for which there was no room.
+/// Queues refusals without blocking, and counts those that it drops.
 #[derive(Debug)]
 pub struct RefusalLog {
     to: mpsc::Sender<String>,
@@ -45,18 +45,18 @@ struct Case {
     reason: String,
 }
 
-/// When each case was written last, and how often it came up since.
+/// The time of each case's last entry, and its repetitions since then.
 #[derive(Debug, Default)]
 struct Written(BTreeMap<Case, (Instant, u64)>);
 
-/// What becomes of a refusal.
+/// How a refusal is handled.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// It is written, after so many of its kind that were not.
+    /// Written, with the number of repetitions suppressed before it.
     Write(u64),
-    /// Its kind was written a short while ago.
+    /// Only counted, because the same case was written recently.
     Counted,
-    /// Too many different ones.
+    /// Dropped, because too many cases are tracked.
     Dropped,
 }
 
@@ -91,7 +91,7 @@ impl Written {
 }
 
 impl RefusalLog {
-    /// The log, and the task that writes it.
+    /// Starts the task that writes the entries.
     #[must_use]
     pub fn start(tasks: &TaskGroup, proposer: Proposer) -> Self {
         let (to, from) = mpsc::channel(WAITING);

@@ -13,10 +13,10 @@ use muster_spec::catalog::{SUPPLIED_LEN_MAX, Supplied};
 use muster_spec::{MISTAKES_MAX, Parsed, Places, nearest};
 use tonic::Status;
 
-/// The spec of a file with the places of its fields, or what is wrong with it, in the order of the file.
+/// Parses and validates a spec file. Returns the spec with the source positions of its fields.
 ///
 /// # Errors
-/// At least one diagnostic.
+/// At least one diagnostic, in file order.
 pub fn judge(yaml: &str) -> Result<Parsed, Vec<Diagnostic>> {
     judge_with(yaml, &Options::default())
 }
@@ -52,7 +52,7 @@ pub fn supplied(json: &[u8]) -> Result<Supplied, Status> {
 pub fn check(Parsed { spec, places }: Parsed, options: &Options<'_>) -> Result<Parsed, Vec<Diagnostic>> {
     let mut found = Vec::new();
     for (name, service) in &spec.services {
-        // What each word was meant to be takes time to find, and a file may have thousands that are wrong.
+        // Stop early: spelling suggestions are expensive, and a file can have thousands of errors.
         if found.len() >= MISTAKES_MAX {
             break;
         }
@@ -84,8 +84,7 @@ fn unknown_kind(name: &Name, kind: &str, places: &Places, options: &Options<'_>)
     places.diagnostic(&format!("services.{name}.kind"), format!("unknown kind `{kind}`"), help)
 }
 
-/// What only several services together do wrong: ports of the hosts, names of parts, renamings, and services that are
-/// used but do not exist.
+/// Finds conflicts between services: host ports, child service names, renames, and references to missing services.
 fn clashes(spec: &PlatformSpec, places: &Places, found: &mut Vec<Diagnostic>) {
     found.extend(ports::clashes(spec, places));
     found.extend(kinds::gateway::validate::all(spec, places));
@@ -114,7 +113,7 @@ fn clashes(spec: &PlatformSpec, places: &Places, found: &mut Vec<Diagnostic>) {
     }
 }
 
-/// The names that a service gives its own parts must be names, and free.
+/// Checks that the names of a service's children are valid and unused.
 fn parts_of(
     name: &Name,
     parts: Vec<Child>,

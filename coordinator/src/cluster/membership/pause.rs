@@ -1,13 +1,13 @@
-//! How often a leader hands over whom others elect again each time: nobody takes changes meanwhile.
+//! Limits the rate of leadership transfers by a node that keeps being re-elected. No change commits during a transfer.
 
 use std::time::Duration;
 
-/// After the first hand-over; then each pause is twice as long as the one before.
+/// The pause after the first transfer. Each later pause is twice as long.
 const SHORTEST: Duration = Duration::from_secs(5);
-/// And never longer than this. After as much quiet beyond its end the next one is the shortest again.
+/// The longest pause. The backoff resets once this much time has passed since a pause ended.
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// The pause after the last hand-over, by the monotonic clock.
+/// The pause after the last transfer, by the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
     end: Duration,
@@ -15,7 +15,7 @@ pub(super) struct Pause {
 }
 
 impl Pause {
-    /// Whether it is over. If so the next one begins.
+    /// Whether a transfer is allowed now. If so, starts the next pause.
     pub fn is_over(&mut self, now: Duration) -> bool {
         let Some(rested) = now.checked_sub(self.end) else { return false };
         let before = if rested > LONGEST { Duration::ZERO } else { self.length };

@@ -1,5 +1,5 @@
-//! Whether the others can connect to this coordinator while it leads. It cannot find out alone: if its host
-//! got another address it reaches them as before, and some hosts never reach their own one though others do.
+//! Tracks whether peers can connect to this leader. It cannot test that itself: outgoing connections still work after its
+//! address has changed, and some hosts cannot reach their own public address.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,22 +8,22 @@ use muster_consensus::Status;
 
 use crate::cluster::group;
 
-/// So often in a row one must say it: packets that are lost now and then look the same.
+/// Consecutive failures that a peer must report, to rule out occasional packet loss.
 const SURE: u32 = 2;
-/// Between two hand-overs: where only this one can be elected it leads again after each, and nobody did meanwhile.
+/// Minimum time between transfers. If only this node can be elected, each transfer merely causes a period without a leader.
 const AGAIN: Duration = Duration::from_secs(60);
 
-/// What the others say, and what came of it.
+/// The peers' reports that they cannot connect.
 #[derive(Debug, Default)]
 pub(super) struct Unreached {
-    /// Those that cannot, by key, with how often they said so in a row.
+    /// Consecutive failures, by the peer's key.
     cannot: BTreeMap<String, u32>,
-    /// When this one made way last, by the monotonic clock.
+    /// The monotonic time of the last transfer.
     made_way: Option<Duration>,
 }
 
 impl Unreached {
-    /// The one with this key answered whether it can. True = from now on it is sure that it cannot.
+    /// Records whether a peer can connect. Returns `true` when its failures reach the threshold.
     pub fn hear(&mut self, key: &str, can: bool) -> bool {
         if can {
             self.cannot.remove(key);
@@ -34,13 +34,13 @@ impl Unreached {
         *times == SURE
     }
 
-    /// Forgets what they said, since this one does not lead.
+    /// Discards the reports; called while this node is not the leader.
     pub fn forget(&mut self) {
         self.cannot.clear();
     }
 
-    /// Who is to lead instead from now on; absent = enough of them can, nobody else could lead, or another one
-    /// was to lead just now.
+    /// The node to transfer leadership to. `None` unless the peers that cannot connect form a quorum, or if the last
+    /// transfer was too recent.
     pub fn make_way(&mut self, status: &Status, now: Duration) -> Option<u64> {
         if self.made_way.is_some_and(|at| now.saturating_sub(at) < AGAIN) {
             return None;
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
     use crate::cluster::group::tests::status;
 
-    /// Members that vote and answer. The first one leads; the keys are `k1`, `k2` and so on.
+    /// Reachable voters with the keys `k1`, `k2` and so on. The first is the leader.
     const ALL: [(bool, Option<u64>); 5] = [(true, Some(0)); 5];
 
     #[test]

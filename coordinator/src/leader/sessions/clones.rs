@@ -1,5 +1,5 @@
-//! Whether a host's key is on one machine alone. A cloned host has it too, and the agents of both would end
-//! each other's sessions for ever.
+//! Detects machines that share a host's key, such as a cloned VM. Their agents would otherwise replace each other's sessions
+//! forever.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -8,41 +8,40 @@ use std::time::Duration;
 use muster_model::ids::BootId;
 use muster_model::observed::Condition;
 
-/// Runs of a host's agent that are remembered.
+/// Agent runs remembered per host.
 const RUNS_MAX: usize = 8;
-/// Other machines that are named.
+/// The most clone addresses tracked per host.
 const OTHERS_MAX: usize = 4;
-/// Whoever is turned away tries again every few seconds: without a try for so long it is gone.
+/// A rejected agent retries every few seconds, so a clone that is silent for this long has stopped.
 const GONE: Duration = Duration::from_secs(15);
-/// Agents beat twice a second: a session without a beat for so long is kept for nobody.
+/// A session without a heartbeat for this long can be taken over. Agents send two per second.
 const SILENT: Duration = Duration::from_secs(2);
 
-/// One run of an agent.
+/// One agent process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentRun {
-    /// Which one.
     pub boot: BootId,
-    /// Where it connects from.
+    /// The source address of its connection.
     pub address: IpAddr,
-    /// The platform knows the host at this address.
+    /// Whether that is the host's registered address.
     pub at_home: bool,
 }
 
 /// The machines that have one host's key, as their sessions show.
 #[derive(Debug, Default)]
 pub struct Clones {
-    /// Runs that beat, in the order in which they began to.
+    /// The runs that have sent heartbeats, most recent last.
     spoke: VecDeque<AgentRun>,
-    /// Machines beside the one that has the session, by address, and when each was heard of last.
+    /// The last contact with each machine other than the session's holder.
     others: BTreeMap<IpAddr, Duration>,
 }
 
 impl Clones {
-    /// The host's session, which is this run's, beats.
+    /// Records a heartbeat of the run that holds the session.
     ///
-    /// On one machine an agent ends before the next one starts, because its directory is locked. So a run
-    /// that beat before another one did, and beats again after it, is on another machine. Only beats count,
-    /// since an agent sends none before it is welcomed: the hello of one that has ended may arrive late.
+    /// The directory lock keeps runs on one machine from overlapping. So a run that sends heartbeats both before and after
+    /// another run is on a different machine. Only heartbeats count, because they follow the welcome, whereas the hello of
+    /// an exited agent can arrive late.
     pub fn beat(&mut self, run: &AgentRun, now: Duration) {
         self.others.retain(|_, heard| now.saturating_sub(*heard) < GONE);
         if let Some(last) = self.spoke.back_mut().filter(|last| last.boot == run.boot) {
@@ -62,8 +61,8 @@ impl Clones {
         }
     }
 
-    /// Whether a run does not get the session that it asks for: there are clones, and `holder` has it, whose
-    /// last beat came at `beat`. A clone that took it while the host was started anew gives it back.
+    /// Whether to reject `run` because clones exist and `holder`, whose last heartbeat was at `beat`, is alive. A run at the
+    /// registered address displaces a clone that took the session while the host restarted.
     pub fn turn_away(&mut self, run: &AgentRun, holder: &AgentRun, beat: Duration, now: Duration) -> bool {
         let beats = now.saturating_sub(beat) < SILENT;
         let rightful = holder.at_home || !run.at_home;
@@ -80,7 +79,7 @@ impl Clones {
         }
     }
 
-    /// What operators are told while there are clones; the session comes from `own`.
+    /// The host condition to show while clones exist. `own` is the address of the session's holder.
     #[must_use]
     pub fn notice(&self, own: IpAddr) -> Option<Condition> {
         if self.others.is_empty() {
@@ -134,7 +133,7 @@ mod tests {
         assert!(!clones.turn_away(&run("c", 3), &first, at(19), at(19)), "there is one machine again");
     }
 
-    /// It was turned away for as long as its clone ran, which was told what the host's members are to do.
+    /// Otherwise the host would be locked out, and its plans sent to the clone, for as long as the clone runs.
     #[test]
     fn a_host_that_was_started_anew_takes_the_session_back_from_its_clone() {
         let mut clones = Clones::default();

@@ -1,5 +1,5 @@
-//! What is believed of an agent's report: no text without an end, and a mesh key only if it is the host's own. A host that
-//! was taken over must neither fill the coordinators' memory nor cut another one off.
+//! Sanitizes an agent's report: limits its sizes and validates its mesh key. A compromised host must not be able to exhaust
+//! the coordinators' memory or disconnect another host.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,22 +10,22 @@ use muster_model::observed::{Condition, Report};
 use muster_model::plan::ANSWER_LEN_MAX;
 use serde_json::Value;
 
-/// Conditions of one host, and characters of one.
+/// The most conditions per host, and the most characters in each.
 const CONDITIONS_MAX: usize = 64;
 const CONDITION_LEN_MAX: usize = 1_000;
-/// Bytes of a condition's code, and of each text among the facts: they are names, and every change of them goes into the log.
+/// The longest condition code or string among the facts, in bytes. These are names, and each change is written to the log.
 const NAME_LEN_MAX: usize = 256;
-/// Addresses that a host is believed to shut out.
+/// The most entries accepted in each list of addresses.
 const SHUT_OUT_MAX: usize = 1_000;
-/// Images that a host is believed to have.
+/// The most images accepted per host.
 const IMAGES_MAX: usize = 1_000;
 /// Bytes of a WireGuard key.
 const KEY_LEN: usize = 32;
 
-/// Reads a report of this host.
+/// Decodes and sanitizes a report from this host.
 ///
 /// # Errors
-/// It is none.
+/// The JSON is not a valid report.
 pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Report> {
     // The detour through `Value` is most of the cost of a report.
     let mut report: Report = if longest_string(json) > ANSWER_LEN_MAX {
@@ -90,7 +90,7 @@ fn longest_string(json: &[u8]) -> usize {
     longest
 }
 
-/// Ends every text after so many bytes.
+/// Truncates every string to `length` bytes.
 fn cut(value: &mut Value, length: usize) {
     match value {
         Value::String(text) => text.truncate(text.floor_char_boundary(length)),
@@ -100,8 +100,8 @@ fn cut(value: &mut Value, length: usize) {
     }
 }
 
-/// The key goes to all other hosts. Whoever has another one's gets its traffic, and with a malformed one `wg` refuses to be
-/// configured at all.
+/// Ignores a malformed or duplicate mesh key, since all other hosts would receive it. A duplicate diverts another host's
+/// traffic, and a malformed key makes `wg` reject the whole configuration.
 fn judge_key(report: &mut Report, state: &State, host: &HostId) {
     let known = state.hosts.get(host).map(|row| row.facts.mesh_key.as_str()).unwrap_or_default();
     let said = report.facts.mesh_key.as_str();

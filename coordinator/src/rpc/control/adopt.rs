@@ -1,5 +1,4 @@
-//! `service adopt`: takes back a service that runs on hosts and is newer than what the control plane was set back to. What it is
-//! made of, its hosts are asked: `docs/development/adr/0027-services-taken-back.md`.
+//! `service adopt`: adopts a running service that the recovered state lacks, using the hosts' recovery bundles (ADR 27).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -29,9 +28,9 @@ use super::{Controls, name};
 use crate::cluster::group;
 use crate::rpc::errors;
 
-/// Longest wait for all that a host knows: the caller waits no longer than ten seconds.
+/// Timeout for a host's bundle. The client waits ten seconds in total.
 const BUNDLE: Duration = Duration::from_secs(5);
-/// Most that one may say, in bytes: its plan and what it keeps came in one message each.
+/// The largest bundle, in bytes. Its plan and its recovery copy each fitted in one message.
 const BUNDLE_MAX: usize = 4 * MESSAGE_MAX;
 
 impl Controls {
@@ -40,7 +39,7 @@ impl Controls {
         actor: String,
         request: pb::AdoptServiceRequest,
     ) -> Result<Response<pb::Adopted>, Status> {
-        // Agents talk to the leader alone.
+        // Only the leader has sessions with agents.
         if !self.parts.consensus.watch_leadership().borrow().am_leader {
             return Err(errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
         }
@@ -60,7 +59,7 @@ impl Controls {
         Ok(Response::new(pb::Adopted { index: reply.index.0, made_anew }))
     }
 
-    /// What the hosts know that are not settled after a recovery; those that do not say it are left out.
+    /// Fetches the bundles of the hosts that are not settled after a recovery, skipping those that fail.
     async fn bundles(&self, state: &State) -> Vec<HostBundle> {
         let unsettled = state.hosts.iter().filter(|(_, host)| host.inventory.is_some());
         let (ids, asked): (Vec<_>, Vec<_>) = unsettled.map(|(id, _)| (id, self.bundle(id))).unzip();
@@ -76,7 +75,7 @@ impl Controls {
         bundles
     }
 
-    /// An agent speaks for its own host alone.
+    /// Fetches a bundle and checks that it describes the agent's own host.
     async fn bundle(&self, host: &HostId) -> anyhow::Result<HostBundle> {
         let request = LogRequest { bundle: true, ..LogRequest::default() };
         let asked = self.parts.sessions.logs(host, request);
@@ -92,7 +91,7 @@ impl Controls {
         Ok(bundle)
     }
 
-    /// Gives the secrets of a service the values that its hosts have, and says which it needs and nobody has.
+    /// Encrypts the hosts' values of the service's secrets into `found`. Returns the required secrets that no host has.
     fn seal_found(
         &self,
         state: &State,
@@ -120,8 +119,7 @@ impl Controls {
     }
 }
 
-/// What the hosts say of secrets. Those on which the service runs come first: what another one says of its passwords may be
-/// old, or made up.
+/// The secrets in the bundles. The service's own hosts come first, because other hosts' values may be stale or forged.
 fn told_secrets<'a>(
     found: &Adoption,
     bundles: &'a [HostBundle],
@@ -131,7 +129,7 @@ fn told_secrets<'a>(
     own.into_iter().chain(others).flat_map(|bundle| &bundle.secrets)
 }
 
-/// All that an agent sends, until it says that this is the end.
+/// Concatenates an agent's chunks up to the final one.
 async fn whole(mut from: mpsc::Receiver<LogChunk>) -> anyhow::Result<Secret<Vec<u8>>> {
     let mut file = Vec::new();
     loop {
@@ -148,7 +146,7 @@ async fn whole(mut from: mpsc::Receiver<LogChunk>) -> anyhow::Result<Secret<Vec<
     }
 }
 
-/// The platform as it was before the recovery, as far as these hosts know it: the newest that has the service, with what runs.
+/// Reconstructs the state before the recovery from the hosts' plans and the newest recovery copy that contains the service.
 fn before(state: &State, bundles: &[HostBundle], service: &Name) -> Option<State> {
     let platform = state.platform.as_ref()?;
     let kept = bundles.iter().filter_map(|bundle| bundle.kept.as_ref());
@@ -156,7 +154,7 @@ fn before(state: &State, bundles: &[HostBundle], service: &Name) -> Option<State
     kept.sort_by_key(|kept| Reverse(kept.age()));
     kept.dedup();
     let mut read = kept.into_iter().filter_map(|kept| StateCopy::decode(kept.body.as_bytes()).ok());
-    // A host may have been another platform's before.
+    // A host may have belonged to another platform.
     let ours = |before: &State| before.platform.as_ref().is_some_and(|before| before.id == platform.id);
     let keepsake = read.find(|kept| ours(&kept.state) && kept.state.services.contains_key(service))?;
     let plans = bundles.iter().filter_map(|bundle| Some((bundle.host.clone(), bundle.plan.clone()?)));

@@ -1,4 +1,4 @@
-//! The platform's CA: which ones are trusted, and rotating it.
+//! `muster ca`: lists the trusted CAs and starts a rotation.
 
 use muster_core::plan::certificates::of_another_ca;
 use muster_core::query::certificates;
@@ -47,11 +47,11 @@ impl Controls {
             return Err(Status::invalid_argument(format!("without: at most {WITHOUT_MAX} hosts")));
         }
         let find = |text: &String| host_of(&state, "without", text).map(|(id, _)| id.clone());
-        // All names are looked at before the first of them counts.
+        // Resolve all names before changing anything.
         let hosts: Vec<_> = request.without.iter().map(find).collect::<Result<_, _>>()?;
         let mut index = 0;
         for host in hosts {
-            // To say it again changes nothing.
+            // The command is idempotent, so it needs no request ID.
             index = self.propose(actor.clone(), None, CommandKind::CaWithout { host }).await?.index.0;
         }
         Ok(Response::new(pb::Changed { index }))
@@ -67,7 +67,7 @@ fn line(ca: &CaFacts, signs: bool) -> CaLine {
     }
 }
 
-/// Who has not followed, in the operator's words.
+/// The coordinators, hosts and services that the rotation still waits for.
 fn waits(state: &State) -> Vec<CaWait> {
     let one = |follower: &CaFollower| match follower {
         CaFollower::Coordinator(node) => {

@@ -1,4 +1,4 @@
-//! Operators' changes: each becomes one command, with the caller's name and the number of the call.
+//! Turns operators' changes into commands that carry the caller's name and request ID.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,16 +38,15 @@ use crate::cluster::proposer::ChangeError;
 use crate::rpc::errors;
 use crate::rpc::validate::check;
 
-/// Life of a join token unless told otherwise.
+/// The default lifetime of a join token.
 const TOKEN_LIFE: Duration = Duration::from_secs(15 * 60);
-/// Times that updates are woken after an apply.
+/// Attempts to resume paused updates after an apply.
 const WAKES_MAX: u32 = 10;
-/// Longest life of a join token.
 const TOKEN_LIFE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 impl Controls {
-    /// Agrees on a change. A coordinator that is behind may not know yet that the caller was revoked: it
-    /// refuses. One that leads is not behind, so it need not ask the others first.
+    /// Commits a change. A follower first makes a linearizable read, so that one that lags, and may have missed the caller's
+    /// revocation, refuses. The leader is always current.
     pub(super) async fn propose(
         &self,
         actor: String,
@@ -86,8 +85,8 @@ impl Controls {
         Ok(index)
     }
 
-    /// What waits for an operator because of the spec before goes on with the new one. Meanwhile the leader renders that: what was
-    /// decided before it did is refused, and decided again.
+    /// Resumes updates that the previous spec had paused. The leader renders the new spec concurrently, which can invalidate
+    /// a command, so rejections are retried.
     pub(super) async fn wake_updates(&self, before: &State) {
         for _ in 0..WAKES_MAX {
             let Ok(state) = self.read().await else { return };
@@ -103,8 +102,7 @@ impl Controls {
         }
     }
 
-    /// What this very call was answered before, if its answer was lost on the way: what it asked for is done, and would be refused
-    /// now.
+    /// The stored reply if this request is a retry. Its change is already applied, so validating it again would fail.
     pub(super) fn answered(state: &State, from: Option<&pb::Caller>) -> Option<Reply> {
         remembered(state, &caller(from.cloned()).ok()??)
     }
@@ -149,8 +147,8 @@ impl Controls {
         Ok(Response::new(pb::Changed { index: index.await? }))
     }
 
-    /// Proposes a change of a host that needs no other judgement than that the host is there. If this coordinator knows it,
-    /// the log judges at once; only a no is made sure of, by a state that reflects everything acknowledged before the call.
+    /// Proposes a change whose only precondition is that the host exists. The name is resolved in the local state first;
+    /// only "not found" is confirmed by a linearizable read.
     async fn change_host(
         &self,
         actor: String,
@@ -317,7 +315,7 @@ impl Controls {
         Ok(started(&reply))
     }
 
-    /// `update --image` is an apply of the present spec with one field changed; the update follows from it.
+    /// `update --image`: applies the current spec with the image changed, which starts the update.
     async fn change_image(
         &self,
         actor: String,
@@ -342,7 +340,7 @@ impl Controls {
         Ok(())
     }
 
-    /// `scale` is the same with the field that holds the number of members.
+    /// `scale`: applies the current spec with the number of members changed.
     async fn scale(
         &self,
         actor: String,
@@ -362,7 +360,7 @@ impl Controls {
         Ok(Response::new(pb::Started { operation: 0, advice }))
     }
 
-    /// Applies the present spec with one setting of a service changed. The last file stays what it was.
+    /// Applies the current spec with one setting of a service changed. The stored YAML file is unchanged.
     async fn change_setting(
         &self,
         actor: String,
@@ -410,7 +408,7 @@ impl Controls {
         Ok((spec, plan))
     }
 
-    /// The reconcilers start the update; the caller wants its number.
+    /// Waits for the reconcilers to start the update, and returns its operation ID.
     pub(super) async fn wait_for_update(&self, service: &Name) -> Result<Response<pb::Started>, Status> {
         for _ in 0..30 {
             let state = self.read().await?;
@@ -419,7 +417,7 @@ impl Controls {
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        // The image was the same already: nothing to do.
+        // No update started, as when the image is unchanged.
         Ok(Response::new(pb::Started { operation: 0, advice: String::new() }))
     }
 
@@ -441,7 +439,7 @@ impl Controls {
         };
         let operation = OperationId(request.operation);
         let what = match verb {
-            // An older program does not say what it answers.
+            // Older clients do not send the question that they confirm.
             Verb::Continue if !request.question.is_empty() => {
                 let question = self.stored_question(client, operation, request.question).await?;
                 CommandKind::AnswerOperation { operation, question }

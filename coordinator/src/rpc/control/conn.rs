@@ -59,7 +59,7 @@ impl Controls {
         Ok(view)
     }
 
-    /// Puts passwords where a connection string names them.
+    /// Replaces each `${secret:NAME}` in a connection string with the secret's value.
     fn with_passwords(&self, state: &State, text: &str) -> Result<String, Status> {
         let mut parts = text.split("${secret:");
         let mut url = parts.next().unwrap_or_default().to_owned();

@@ -1,4 +1,4 @@
-//! The coordinators themselves: who is one, and taking one out.
+//! `muster coordinator`: lists and removes coordinators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::cluster::group;
 use crate::cluster::membership::{Answered, hello};
 use crate::rpc::errors;
 
-/// Longest wait for the word of a majority, before the view is one coordinator's own.
+/// How long a listing waits for a quorum before it uses the local view.
 const AGREED: Duration = Duration::from_secs(3);
-/// Longest wait for a change of the group, and for another leader.
+/// Timeout of a membership change or leadership transfer.
 const CHANGE: Duration = Duration::from_secs(6);
 
 impl Controls {
-    /// The leader knows how far the others are. Without a majority anyone says what it knew last.
+    /// Redirects to the leader, which knows the followers' progress. Without a quorum, returns this node's last known view.
     pub(super) async fn list_coordinators(&self) -> Result<Response<pb::View>, Status> {
         let consensus = &self.parts.consensus;
         let agreed = consensus.linearizable(AGREED).await.is_ok();
@@ -44,7 +44,7 @@ impl Controls {
         Ok(view(&found))
     }
 
-    /// Asks all others at once.
+    /// Sends `Hello` to all peers concurrently.
     async fn greet(&self, group: &Group) -> BTreeMap<u64, Answered> {
         let mut asked = JoinSet::new();
         for member in group.members.iter().filter(|member| member.node.id != group.node) {
@@ -94,12 +94,12 @@ impl Controls {
                  remove {living} first"
             )));
         }
-        // A call that ended here before had its first half: the keys are what is left of it.
+        // Revoke the keys even if the node has left the group: an earlier request may have been interrupted here.
         let reply = self.propose(actor, request.caller, CommandKind::RemoveCoordinator { node }).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
     }
 
-    /// A leader does not take itself out: the caller asks the next one.
+    /// Transfers leadership and redirects the caller, because a leader does not remove itself.
     async fn give_way(&self, group: &Group) -> Status {
         let answers =
             |m: &&Member| m.voter && m.node.id != group.node && group::reachable(group, m) == Some(true);
@@ -118,12 +118,12 @@ fn unchanged(error: &ChangeError) -> Status {
     match error {
         ChangeError::Refused(_) => Status::failed_precondition(error.to_string()),
         ChangeError::DiskFull => Status::resource_exhausted(error.to_string()),
-        // Said again it does what is still to be done.
+        // A retry completes the remaining steps.
         _ => Status::unavailable(error.to_string()),
     }
 }
 
-/// The number of a coordinator that is, or whose keys still count.
+/// Resolves a name or number to a member, or to a former member whose keys are not revoked yet.
 fn named(state: &State, group: &Group, text: &str) -> Result<u64, Status> {
     let member = |node: &u64| group.members.iter().any(|member| member.node.id == *node);
     if let Ok(node) = text.parse::<u64>() {
@@ -142,7 +142,7 @@ fn named(state: &State, group: &Group, text: &str) -> Result<u64, Status> {
     }
 }
 
-/// Several coordinators have this name.
+/// The error for a name that several coordinators share.
 pub(super) fn ambiguous(name: &str, all: &[u64]) -> Status {
     let numbers: Vec<String> = all.iter().map(u64::to_string).collect();
     Status::invalid_argument(format!(
@@ -152,7 +152,7 @@ pub(super) fn ambiguous(name: &str, all: &[u64]) -> Status {
     ))
 }
 
-/// The member that has a key of this number: a join that was repeated gave it several.
+/// The member whose key has a certificate for this node ID. A repeated join can give one key several IDs.
 fn same_key(state: &State, group: &Group, node: u64) -> Option<u64> {
     let subject = format!("/coordinator/{node}");
     let has = |member: &&Member| {
@@ -226,7 +226,7 @@ mod tests {
         }
         assert_eq!(named(&state, &group, "a").unwrap(), 1);
         assert_eq!(named(&state, &group, "7").unwrap(), 7);
-        // Out of the group, but its keys are not revoked yet: the removal can be said again.
+        // It has left the group, but its keys are not revoked yet, so the removal can be repeated.
         assert_eq!(named(&state, &group, "gone").unwrap(), 5);
         assert!(named(&state, &group, "b").unwrap_err().message().contains("specify the number, 7 or 9"));
         assert_eq!(named(&state, &group, "6").unwrap_err().code(), tonic::Code::NotFound);

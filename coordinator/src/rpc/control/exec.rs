@@ -20,12 +20,12 @@ use crate::leader::exec::ExecStreams;
 use crate::lifecycle::run::Parts;
 use crate::rpc::errors;
 
-/// Words of a program's command line, and their bytes in all.
+/// The most arguments of a command, and their total size in bytes.
 const ARGV_MAX: usize = 64;
 const ARGV_LEN_MAX: usize = 4_096;
 /// Longest wait for the operator's first message, and for the agent's call.
 const FIRST: Duration = Duration::from_secs(5);
-/// Messages that wait for a slow reader.
+/// Messages buffered for a slow reader.
 pub(super) const QUEUE: usize = 16;
 
 impl Controls {
@@ -37,7 +37,7 @@ impl Controls {
         Ok(())
     }
 
-    /// Runs a program inside a member; in the audit log before it begins.
+    /// Runs a command inside a member, after recording it in the audit log.
     pub(super) async fn run_inside(
         &self,
         actor: String,
@@ -49,7 +49,7 @@ impl Controls {
         let state = self.read().await?;
         let (member, host) = super::streams::member_in(&state, &begin.slot)?;
         super::backups::authorize_exec(&state, member, role, &begin.argv)?;
-        // The caller tries again, and each try that gets further is in the audit log.
+        // Check before auditing: the client retries, and each attempt would add an entry.
         if !self.parts.sessions.views().contains_key(&host) {
             return Err(not_connected(&state, &host));
         }
@@ -116,7 +116,7 @@ pub(super) async fn send(
     })
 }
 
-/// What an operator wants to run.
+/// Receives and validates the first message, which holds the command.
 pub(super) async fn first(from: &mut Streaming<pb::ExecInput>) -> Result<pb::ExecBegin, Status> {
     let first = tokio::time::timeout(FIRST, from.message()).await;
     let first = first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first message"))??;
@@ -135,7 +135,7 @@ const fn size(said: pb::TerminalSize) -> TerminalSize {
     TerminalSize { rows: said.rows, columns: said.columns }
 }
 
-/// Passes both ways until the program ends or one side is gone; the other one hears of it by the end of its stream.
+/// Relays both directions until the command exits or one side disconnects. The other side then sees the end of its stream.
 pub(super) async fn join(
     mut operator: impl Stream<Item = Result<pb::ExecInput, Status>> + Unpin,
     mut from: impl Stream<Item = Result<ProgramOutput, Status>> + Unpin,
@@ -164,7 +164,7 @@ pub(super) async fn join(
             }
         }
     };
-    // An operator who left would else go unnoticed while the program neither reads nor says anything, and holds locks.
+    // Watch for a disconnected operator too: a command that neither reads nor writes would otherwise keep its locks.
     tokio::select! { () = talk => {} () = listen => {} () = out.closed() => {} }
 }
 

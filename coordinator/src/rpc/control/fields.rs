@@ -12,12 +12,12 @@ pub fn name(field: &str, text: &str) -> Result<Name, Status> {
     Name::new(text).map_err(|error| Status::invalid_argument(format!("{field}: {error}")))
 }
 
-/// The part of an operator's words that the audit log keeps.
+/// Truncates an operator's input for the audit log.
 pub fn audited(words: &str) -> String {
     words.chars().take(200).collect()
 }
 
-/// Who calls, if the call is to have no second effect when it is repeated.
+/// The request ID that makes retries idempotent, if the client sent one.
 pub fn caller(caller: Option<pb::Caller>) -> Result<Option<Caller>, Status> {
     let Some(pb::Caller { client, serial }) = caller.filter(|one| !one.client.is_empty()) else {
         return Ok(None);

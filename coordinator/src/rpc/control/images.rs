@@ -1,4 +1,4 @@
-//! Images that operators push: taken in by the leader, part by part, and handed on to the agents that ask.
+//! Image pushes: the leader receives an archive in parts, and serves it to the agents that need it.
 
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ impl Controls {
         Ok(Response::new(pb::ImageUpload { have }))
     }
 
-    /// Bytes that are here, if there is room for the rest.
+    /// The number of bytes already received. Fails if the disk has no space for the rest.
     async fn have(&self, sha256: &str, size: u64) -> Result<u64, Status> {
         let (spool, sha256) = (self.parts.spool.clone(), sha256.to_owned());
         let looked = simulated::blocking(move || {
@@ -172,7 +172,7 @@ impl Controls {
     }
 }
 
-/// An order that is within all limits.
+/// Validates a push request.
 fn judged(
     state: &State,
     owner: Option<String>,
@@ -253,7 +253,7 @@ fn refuse_unfit(host: &muster_core::state::Host, request: &pb::BeginImageRequest
     }
 }
 
-/// Those that are named, each once; all if none is.
+/// Resolves host names, without duplicates. An empty list selects all hosts.
 fn hosts(state: &State, names: &[String]) -> Result<Vec<(HostId, Name)>, Status> {
     if names.is_empty() {
         return Ok(state.hosts.iter().map(|(id, host)| (id.clone(), host.name.clone())).collect());

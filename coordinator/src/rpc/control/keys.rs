@@ -20,7 +20,7 @@ const GRANT_SECONDS_MAX: u64 = 365 * 86_400;
 const GRANT_APPS_MAX: usize = 100;
 
 impl Controls {
-    /// Revokes every key of a host's agent or of an operator. To say it again changes nothing.
+    /// Revokes every key of a host's agent or of an operator. Idempotent.
     pub(super) async fn take_back(
         &self,
         actor: String,
@@ -58,7 +58,7 @@ impl Controls {
         Ok(Response::new(pb::Revoked { serials: keys }))
     }
 
-    /// A repeated call gets the certificate that the first one made, and none is recorded for it.
+    /// Issues a certificate idempotently: a retry gets the same serial number and expiry, and records nothing.
     async fn issue_once(
         &self,
         csr: &str,

@@ -1,4 +1,4 @@
-//! The matrix of the mesh, from what every host measured last.
+//! Builds the mesh's connectivity matrix from each host's latest measurements.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use tonic::{Response, Status};
 
 use super::{Controls, view};
 
-/// A tunnel that was not renewed for so long is not up: WireGuard renews it every two minutes.
+/// A tunnel whose last handshake is older than this is down. WireGuard repeats the handshake every two minutes.
 const HANDSHAKE_OLD_S: u64 = 180;
 
-/// What is known of one host.
+/// One host's inputs to the matrix.
 struct Known {
     name: Name,
     up: bool,
@@ -54,7 +54,7 @@ fn matrix(hosts: &BTreeMap<HostId, Known>) -> NetView {
     net
 }
 
-/// What is wrong with the host itself.
+/// Problems of the host itself, rather than of one link.
 fn of_host(host: &Known) -> Vec<String> {
     if !host.up {
         return vec![

@@ -122,7 +122,7 @@ mod tests {
         let told: Vec<&str> = refused.message().lines().collect();
         assert!(told.len() > 10 && told[0].starts_with("line 1: "), "{told:?}");
         assert_eq!(told[told.len() - 1], format!("and {} more", 100 - (told.len() - 1)));
-        // As HTTP/2 counts them (RFC 9113, 6.5.2).
+        // The size of the header list as HTTP/2 counts it (RFC 9113, 6.5.2).
         let answer = refused.into_http::<()>();
         let length: usize =
             answer.headers().iter().map(|(key, value)| key.as_str().len() + value.len() + 32).sum();

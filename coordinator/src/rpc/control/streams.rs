@@ -1,4 +1,4 @@
-//! Streams to operators: the history, the audit log, the output of members.
+//! Streams to operators: events, the audit log, snapshots and members' logs.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use crate::rpc::errors;
 
 /// Bytes of one message of a snapshot.
 const CHUNK: usize = 256 * 1024;
-/// Views that wait for a slow reader.
+/// Messages buffered for a slow reader.
 const QUEUE: usize = 64;
-/// Lines of the past that may be asked for.
+/// The most past lines that a client can request.
 const TAIL_MAX: u32 = 10_000;
 /// Longest wait for the first chunk of a member's output.
 const FIRST: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ fn newest<T>(mut all: Vec<T>, tail: u32) -> Vec<T> {
     all.split_off(all.len().saturating_sub(keep))
 }
 
-/// The member that is in a slot now, and its host, which is not known to be down.
+/// The active member of a slot and its host. Fails if the host is down.
 pub fn member_in(state: &State, slot: &str) -> Result<(MemberId, HostId), Status> {
     first_member_in(state, &parse_slot(slot)?, &[Phase::Active])
 }
@@ -62,7 +62,7 @@ fn first_member_in(state: &State, slot: &Slot, phases: &[Phase]) -> Result<(Memb
 fn reachable(state: &State, slot: &Slot, id: Option<MemberId>) -> Result<(MemberId, HostId), Status> {
     let found = id.and_then(|id| Some((id, state.members.get(&id).filter(|member| member.slot == *slot)?)));
     let (id, member) = found.ok_or_else(|| Status::not_found(format!("there is no member in {slot}")))?;
-    // "Unavailable" would be asked again, and blamed on the coordinators.
+    // Not "unavailable": the client would retry that, and blame the coordinators.
     if let Some(host) = state.hosts.get(&member.host).filter(|host| !host.is_attended()) {
         let what = format!(
             "host {} is down, so {slot} is unreachable; `muster ps` lists the other members",
@@ -73,7 +73,7 @@ fn reachable(state: &State, slot: &Slot, id: Option<MemberId>) -> Result<(Member
     Ok((id, member.host.clone()))
 }
 
-/// The audit log as far as it is kept. Each line is written out when it is asked for: slow readers take little memory.
+/// Streams the retained audit log. Entries are encoded lazily, so slow readers use little memory.
 pub fn audit(state: &State, request: &pb::EventsRequest) -> Views {
     let view = |entry: Arc<AuditEntry>| {
         let line = AuditView {
@@ -90,7 +90,7 @@ pub fn audit(state: &State, request: &pb::EventsRequest) -> Views {
 }
 
 impl Controls {
-    /// The whole state as a file, in chunks; its reader may be slow, but not for ever.
+    /// Streams a snapshot file of the state. A stalled reader is dropped.
     pub(super) async fn snapshot(&self, actor: String) -> Result<Response<Snapshot>, Status> {
         self.propose(actor, None, CommandKind::Audit { action: "save a snapshot of the state".to_owned() })
             .await?;
@@ -116,7 +116,7 @@ impl Controls {
                 }
             };
             if stop.run_until_cancelled(send).await.is_none() {
-                // An end without a word would make half a file look like a whole one.
+                // Without an error, the truncated file would appear complete.
                 to.send(Err(Status::unavailable("this coordinator is stopping"))).await.ok();
             }
             Ok::<(), Infallible>(())
@@ -189,7 +189,7 @@ impl Controls {
         let after_ns = selection.after_ns;
         let ask = LogRequest { member: member.0, follow: request.follow, timestamps, after_ns, ..ask };
         let (number, from) = self.ask_agent(&state, &host, ask)?;
-        // What is followed may have nothing to say for hours.
+        // A followed log can be silent for hours.
         let first = (!request.follow).then_some(FIRST);
         let header =
             request.selection.map(|_| Ok(pb::LogData { timestamps, ..stored_logs::header(String::new()) }));
@@ -223,7 +223,7 @@ impl Controls {
         let (to, out) = mpsc::channel(QUEUE);
         let sessions = self.parts.sessions.clone();
         self.parts.tasks.spawn("logs", OnError::Log, async move {
-            // A reader that left would else be noticed only at the next line, and its agent serves but a few.
+            // Detect a disconnected reader without waiting for the next line, because an agent serves only a few streams.
             tokio::select! { () = pass(from, first, &to) => {} () = to.closed() => {} }
             sessions.end_logs(number);
             Ok::<(), Infallible>(())
@@ -232,7 +232,7 @@ impl Controls {
     }
 }
 
-/// Passes a member's output on until its end; waits at most `first` for the beginning.
+/// Forwards a member's log to its end. `first` is the timeout for the first chunk.
 async fn pass(
     mut from: mpsc::Receiver<LogChunk>,
     mut first: Option<Duration>,
@@ -245,7 +245,7 @@ async fn pass(
         };
         let (message, end) = match next {
             Err(_) => (Err(Status::deadline_exceeded("timed out waiting for the agent's output")), true),
-            // Only the agent knows where the output ends.
+            // The log is complete only if the agent marked its end.
             Ok(None) => {
                 (Err(Status::unavailable("the agent's session ended, or the client read too slowly")), true)
             }
