@@ -26,7 +26,7 @@ pub fn prepare(platform: &Platform) -> Result<()> {
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "nats",
-        what: "NATS: forms, survives the kill of a server, restarts one by one, refuses strangers",
+        what: "a NATS cluster forms, rejects anonymous clients, and recovers from a killed leader and a rolling restart",
         images: &["nats"],
         runs: 3,
         effect: Effect::Changes,
@@ -35,7 +35,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "nats-replace",
-        what: "a server's host is permanently lost: it is replaced by command, the others forget it, streams have three copies again",
+        what: "`service replace` replaces a NATS server on a lost host, and a stream regains three copies with its message",
         hosts: 4,
         images: &["nats"],
         runs: 3,

@@ -18,7 +18,7 @@ use crate::suite::Scenario;
 
 pub const TAKEOVER: Scenario = Scenario {
     name: "redis-takeover",
-    what: "a master's host lost for good while its replica starts anew: nobody is elected, an operator's word makes that one master",
+    what: "when a shard loses its primary's host while its replica restarts, that replica is promoted only after a confirmation",
     images: image_sets::REDIS,
     runs: 3,
     act: takeover,
@@ -27,7 +27,7 @@ pub const TAKEOVER: Scenario = Scenario {
 
 pub const COLD_START: Scenario = Scenario {
     name: "mariadb-cold-start-volume-lost",
-    what: "all members stopped and one's data gone: begun without it on an operator's word only, and made anew by `service replace`",
+    what: "a stopped Galera cluster that lacks one member's data bootstraps only after a confirmation, and `service replace` rebuilds that member",
     images: image_sets::MARIADB,
     runs: 3,
     act: cold_start,

@@ -14,7 +14,7 @@ use crate::suite::Scenario;
 
 pub const DRAIN: Scenario = Scenario {
     name: "all-engines-drain",
-    what: "the host with most members is emptied under writes to every engine: nothing lost, what stays says why",
+    what: "draining a host under writes to every engine loses no write, and gives a reason for each member that stays",
     hosts: 4,
     images: IMAGES,
     runs: 3,

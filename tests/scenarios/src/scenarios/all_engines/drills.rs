@@ -27,7 +27,7 @@ const DRILLS: [(&str, &str, u64); 5] = [
 
 pub const MARIADB: Scenario = Scenario {
     name: "mariadb-drills",
-    what: "all five drills against MariaDB, one after the other",
+    what: "MariaDB passes five drills without loss: killed primary, killed replica, freeze, full outage and lost host",
     images: image_sets::MARIADB,
     runs: 3,
     act: |platform| all(platform, platform.settings.mariadb.as_str()),
@@ -36,7 +36,7 @@ pub const MARIADB: Scenario = Scenario {
 
 pub const REDIS: Scenario = Scenario {
     name: "redis-drills",
-    what: "all five drills against a Redis cluster, one after the other",
+    what: "a Redis cluster passes five drills without loss: killed primary, killed replica, freeze, full outage and lost host",
     images: image_sets::REDIS,
     runs: 3,
     act: |platform| all(platform, platform.settings.cache_service.as_str()),
@@ -45,7 +45,7 @@ pub const REDIS: Scenario = Scenario {
 
 pub const REDIS_REPLICATED: Scenario = Scenario {
     name: "redis-replicated-drills",
-    what: "all five drills against one Redis master and its replicas, one after the other",
+    what: "a replicated Redis passes five drills without loss: killed primary, killed replica, freeze, full outage and lost host",
     images: image_sets::REDIS,
     runs: 3,
     act: |platform| all(platform, &replicated::name(platform)),
@@ -54,7 +54,7 @@ pub const REDIS_REPLICATED: Scenario = Scenario {
 
 pub const S3: Scenario = Scenario {
     name: "s3-drills",
-    what: "all five drills against S3, one after the other",
+    what: "S3 passes five drills without loss: two killed servers in turn, freeze, full outage and lost host",
     images: image_sets::S3,
     runs: 3,
     act: |platform| all(platform, cluster::name(platform)),

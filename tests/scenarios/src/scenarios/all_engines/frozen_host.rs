@@ -20,7 +20,7 @@ use crate::writer::Writer;
 
 pub const PAUSED: Scenario = Scenario {
     name: "all-engines-paused",
-    what: "the host of Galera's writer, a Redis master and an S3 server stands still for 30 s under writes to every engine: all go on without it and after it, only Redis may lose its last writes",
+    what: "every engine accepts writes while a host is frozen for 30 s and after it resumes, and only Redis may lose its last writes",
     images: IMAGES,
     runs: 5,
     act: paused,

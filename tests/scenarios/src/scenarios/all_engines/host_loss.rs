@@ -14,7 +14,7 @@ use crate::suite::{Effect, Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "all-engines-host-loss",
-    what: "the primaries' host loses power during a bulk load and writes to every engine; all recover without it",
+    what: "every engine accepts writes again after the primaries' host loses power during a bulk load, and only Redis may lose its last writes",
     tier: Tier::Commit,
     images: &["mariadb-11", "minio", "redis-8"],
     runs: 3,

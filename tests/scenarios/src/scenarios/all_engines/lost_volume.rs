@@ -16,7 +16,7 @@ use crate::suite::Scenario;
 
 pub const LOST: Scenario = Scenario {
     name: "all-engines-volume-lost",
-    what: "a member's data directory gone, of each engine: refused, never started empty, made anew by `service replace`; nothing lost",
+    what: "in each engine, a member whose data directory is missing is not started, and `service replace` rebuilds it without loss",
     images: IMAGES,
     runs: 3,
     act: volumes_lost,

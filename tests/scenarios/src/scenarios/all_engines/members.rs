@@ -47,7 +47,7 @@ pub fn runs_version(platform: &Platform, service: &str, program: &str, series: &
 
 pub const MARIADB_REPLACE: Scenario = Scenario {
     name: "mariadb-replace",
-    what: "the writer is replaced on another host by command, and keeps running until its replacement is ready",
+    what: "`service replace` moves Galera's writer to another host without loss, and at least two members stay ready throughout",
     hosts: 4,
     images: image_sets::MARIADB,
     runs: 3,
@@ -57,7 +57,7 @@ pub const MARIADB_REPLACE: Scenario = Scenario {
 
 pub const MARIADB_SCALE: Scenario = Scenario {
     name: "mariadb-scale",
-    what: "three members become five and three again under load",
+    what: "a Galera cluster scales from three members to five and back under writes, without loss",
     hosts: 5,
     images: image_sets::MARIADB,
     runs: 3,
@@ -67,7 +67,7 @@ pub const MARIADB_SCALE: Scenario = Scenario {
 
 pub const REDIS_REPLACE: Scenario = Scenario {
     name: "redis-replace",
-    what: "the primary of a shard is replaced on another host by command; the others forget the old one",
+    what: "`service replace` replaces a shard's primary without loss, and the cluster forgets the old node",
     hosts: 4,
     images: image_sets::REDIS,
     runs: 3,
@@ -77,7 +77,7 @@ pub const REDIS_REPLACE: Scenario = Scenario {
 
 pub const REDIS_KILL_ALL: Scenario = Scenario {
     name: "redis-kill-all",
-    what: "all members of a cluster killed at once come back with their keys",
+    what: "a Redis cluster whose members are all killed at once recovers with every acknowledged key",
     images: image_sets::REDIS,
     runs: 3,
     act: redis_kill_all,
@@ -86,7 +86,7 @@ pub const REDIS_KILL_ALL: Scenario = Scenario {
 
 pub const S3_REFUSALS: Scenario = Scenario {
     name: "s3-refusals",
-    what: "verbs that S3 cannot have are refused with the reason, and nothing changes",
+    what: "a switchover, scaling and a change of `hosts` are refused for S3, and leave the service unchanged",
     images: image_sets::S3,
     act: s3_refusals,
     ..Scenario::DEFAULT

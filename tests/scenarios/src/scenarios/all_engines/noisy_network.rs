@@ -19,7 +19,7 @@ use crate::suite::Scenario;
 
 pub const NOISY: Scenario = Scenario {
     name: "all-engines-noisy",
-    what: "for an hour, 1 % of the packets between hosts are lost and round trips take 50 ± 50 ms: no host is declared down, no primary changes, no container restarts",
+    what: "an hour of 1 % packet loss and round trips of 50 ± 50 ms marks no host down, changes no primary and restarts no container",
     images: IMAGES,
     act: noisy,
     ..Scenario::DEFAULT

@@ -21,7 +21,7 @@ use crate::writer::{LAST_WRITES, WRITES_PER_SECOND, Writer, judge_losses_within}
 
 pub const MARIADB_PARTITION: Scenario = Scenario {
     name: "mariadb-partition",
-    what: "the writer's host is cut off with a proxy and its client: it acknowledges nothing, never two writers, nothing is lost",
+    what: "a Galera writer that is partitioned with a proxy and a client acknowledges nothing, and another member takes over without loss",
     images: image_sets::MARIADB,
     runs: 5,
     act: |platform| galera(platform, Away::CutOff),
@@ -30,7 +30,7 @@ pub const MARIADB_PARTITION: Scenario = Scenario {
 
 pub const MARIADB_PAUSED: Scenario = Scenario {
     name: "mariadb-host-paused",
-    what: "the writer's host stands still with a proxy and its client, and wakes up: never two writers, nothing is lost",
+    what: "freezing and resuming the host of Galera's writer causes neither a second writer nor a lost write",
     images: image_sets::MARIADB,
     runs: 5,
     act: |platform| galera(platform, Away::Still),
@@ -39,7 +39,7 @@ pub const MARIADB_PAUSED: Scenario = Scenario {
 
 pub const REDIS_PARTITION: Scenario = Scenario {
     name: "redis-partition",
-    what: "a master's host is cut off with a client: it takes writes for one and a half `node_timeout` at most",
+    what: "a Redis primary that is partitioned with a client stops accepting writes within about 1.5 times `node_timeout`",
     images: image_sets::REDIS,
     runs: 5,
     act: |platform| shard(platform, Away::CutOff),
@@ -48,7 +48,7 @@ pub const REDIS_PARTITION: Scenario = Scenario {
 
 pub const REDIS_PAUSED: Scenario = Scenario {
     name: "redis-host-paused",
-    what: "a master's host stands still with a client, and wakes up: it takes writes beside the new master for no longer than if it were cut off",
+    what: "a Redis primary whose host resumes after a failover accepts no more conflicting writes than a partitioned one may",
     images: image_sets::REDIS,
     runs: 5,
     act: |platform| shard(platform, Away::Still),

@@ -23,7 +23,7 @@ pub const IMAGES: &[&str] = &["mariadb-11", "minio", "redis-8"];
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "all-engines",
-        what: "the default version of every engine runs from one file on three hosts, under concurrent writes; memory is measured",
+        what: "the default version of every engine runs from one spec on three hosts, and keeps all of its concurrent writes",
         images: IMAGES,
         runs: 3,
         medians: &[("mib", 6_144.0)],

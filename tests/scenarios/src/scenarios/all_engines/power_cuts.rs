@@ -26,7 +26,7 @@ use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "power-cuts",
-    what: "all hosts lose unsynced data in an image load, a deploy, a standby pass, an apply, and three times under writes to everything",
+    what: "the platform recovers when all hosts lose unsynced data during an image load, a deploy, a standby pass, an apply or writes",
     images: &[
         "mariadb-11",
         "minio",

@@ -14,7 +14,7 @@ use crate::suite::Scenario;
 
 pub const UNDONE: Scenario = Scenario {
     name: "all-engines-rolls-back",
-    what: "one apply gives every engine an image that never becomes healthy: each goes back by itself, nothing lost",
+    what: "every engine rolls back automatically and without loss from an image that never becomes healthy",
     images: &[
         "mariadb-11",
         "mariadb-broken",

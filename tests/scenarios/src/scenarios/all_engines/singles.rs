@@ -16,7 +16,7 @@ use crate::writer::{Writer, connections_of, judge_losses};
 /// On a platform of their own.
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "singles",
-    what: "MariaDB, Redis and S3 with one member each, under writes: killed, restarted, updated; nothing acknowledged is lost",
+    what: "single-member MariaDB, Redis and S3 keep every acknowledged write through a kill, a restart and an update",
     images: &["mariadb-11", "mariadb-before", "minio", "minio-next", "redis-8", "redis-next"],
     runs: 3,
     act: singles,

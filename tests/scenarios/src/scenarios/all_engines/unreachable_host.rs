@@ -23,7 +23,7 @@ use crate::writer::Writer;
 
 pub const DARK: Scenario = Scenario {
     name: "all-engines-dark",
-    what: "a host goes dark under writes to every engine: how long after *down* each is written to again",
+    what: "connections to a partitioned host are reset within 1 s after it is marked down, and losses stay within what `whatif` predicts",
     images: IMAGES,
     runs: 3,
     medians: &[("s3_after_down_ms", 1_000.0)],
@@ -33,7 +33,7 @@ pub const DARK: Scenario = Scenario {
 
 pub const SILENT: Scenario = Scenario {
     name: "all-engines-silent-agent",
-    what: "the agent is away for a minute on the host of PostgreSQL's leader and a Redis master: no role moves, nothing is reset or lost",
+    what: "stopping the agent on the primaries' host for a minute moves no role, restarts no database and loses no write",
     images: IMAGES,
     runs: 3,
     act: silent,
@@ -42,7 +42,7 @@ pub const SILENT: Scenario = Scenario {
 
 pub const LATE: Scenario = Scenario {
     name: "all-engines-late-host",
-    what: "a host returns after its members were replaced, with no coordinator there: its old members do no harm",
+    what: "replaced members that return with their host while all coordinators are down interrupt no engine's writes for more than 5 s",
     hosts: 4,
     images: IMAGES,
     runs: 3,

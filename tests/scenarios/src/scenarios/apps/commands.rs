@@ -19,7 +19,7 @@ use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "app-commands",
-    what: "logs, exec, run, cp and top take a service; logs and a run continue through an update",
+    what: "`logs`, `exec`, `run`, `cp` and `top` accept a service's name, and `logs` and `run` continue through an update",
     act: app_commands,
     ..Scenario::DEFAULT
 }];

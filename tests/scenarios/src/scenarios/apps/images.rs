@@ -21,7 +21,7 @@ use crate::suite::{Effect, Scenario};
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "image-push",
-        what: "an image brought to every host without a registry: interrupted, gone on with, no beat late, run from it",
+        what: "an interrupted `image push` resumes and reaches every host without a registry, while all hosts stay ready",
         runs: 3,
         effect: Effect::Changes,
         act: push,

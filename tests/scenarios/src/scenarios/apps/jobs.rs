@@ -14,7 +14,7 @@ use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "app-jobs",
-    what: "a migration runs once before each rollout and pauses it on failure; scheduled and manual jobs; stop and start",
+    what: "a migration runs once before each rollout and pauses it on failure, scheduled and manual jobs run, and an app stops and starts",
     act: app_jobs,
     ..Scenario::DEFAULT
 }];

@@ -14,7 +14,7 @@ use crate::suite::{Scenario, Tier};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "app-secrets",
-    what: "secrets reach an app as files and variables and nowhere else; root, seeded and shared volumes; a crash names its fix",
+    what: "secrets reach an app only as files and variables, root, seeded and shared volumes work, and a crash is reported with a hint",
     tier: Tier::Commit,
     act: app_secrets,
     ..Scenario::DEFAULT

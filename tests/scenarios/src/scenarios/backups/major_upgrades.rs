@@ -19,7 +19,7 @@ use crate::writer::{self, Writer, connections_of, judge_losses};
 
 pub const POSTGRES: &[Scenario] = &[Scenario {
     name: "backup-upgrade-postgres",
-    what: "PostgreSQL 15 from an earlier Muster is upgraded to 17 under writes, with equal checksums, and then goes back",
+    what: "PostgreSQL 15 from an earlier Muster is upgraded to 17 under writes with equal checksums, and then reverted",
     images: &["backup", "backup-postgres-15", "backup-postgres-17", "haproxy", "postgres", "upgrade"],
     effect: Effect::Spends,
     act: postgres,
@@ -37,7 +37,7 @@ pub const REDIS: &[Scenario] = &[Scenario {
 
 pub const MARIADB: &[Scenario] = &[Scenario {
     name: "backup-upgrade-mariadb",
-    what: "MariaDB 10.11 is restored to an instant, upgraded to 11.8 under writes with equal checksums, and then goes back",
+    what: "MariaDB 10.11 is restored to a point in time, upgraded to 11.8 under writes with equal checksums, and then reverted",
     images: &["backup", "backup-mariadb-10", "backup-mariadb-11", "mariadb", "mariadb-11"],
     effect: Effect::Spends,
     act: super::mariadb::upgrade,
@@ -46,7 +46,7 @@ pub const MARIADB: &[Scenario] = &[Scenario {
 
 pub const PREVIEW: &[Scenario] = &[Scenario {
     name: "backup-upgrade-preview",
-    what: "PostgreSQL 17 is upgraded to 18 under writes, and then goes back",
+    what: "PostgreSQL 17 is upgraded to 18 under writes, and then reverted",
     images: &["backup", "backup-postgres-17", "backup-postgres-18", "postgres-18", "upgrade-postgres-18"],
     effect: Effect::Spends,
     known_failure: Some("`pg_upgrade` of PostgreSQL 18.6 rejects a column option that 17.12 writes"),

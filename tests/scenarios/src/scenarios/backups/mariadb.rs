@@ -20,7 +20,7 @@ use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-mariadb",
-    what: "Galera is backed up under writes, and restored to an instant after a password rotation",
+    what: "Galera is backed up under writes, and restored to a point in time after a password rotation",
     images: &["backup", "backup-mariadb-11", "mariadb-11"],
     effect: Effect::Spends,
     act: |platform| round_trip(platform, &Repository::start(platform)?, "11.8"),

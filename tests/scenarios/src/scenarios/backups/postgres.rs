@@ -17,7 +17,7 @@ use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-postgres",
-    what: "PostgreSQL is restored to an instant across two failovers and in place, and a damaged backup fails verification",
+    what: "PostgreSQL is restored to a point in time across two failovers and in place, and a damaged backup fails verification",
     tier: Tier::Commit,
     images: &["backup", "backup-postgres-17"],
     effect: Effect::Spends,

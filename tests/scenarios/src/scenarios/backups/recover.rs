@@ -22,7 +22,7 @@ use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-recover",
-    what: "all hosts are destroyed; on a new one, an HTTPS app comes back with its certificate, secret, volume and database",
+    what: "after all hosts are destroyed, an HTTPS app is recovered on a new one with its certificate, secret, volume and database",
     images: &["backup", "backup-postgres-17", "traefik"],
     effect: Effect::Spends,
     act: run,

@@ -14,7 +14,7 @@ use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "backup-volumes",
-    what: "the volumes of two members are backed up and restored; kept data is brought back and deleted",
+    what: "the volumes of two members are backed up and restored, and kept data can be restored or deleted",
     images: &["backup"],
     effect: Effect::Spends,
     act: run,

@@ -24,7 +24,7 @@ use crate::writer::judge_losses;
 
 pub const STEPS: Scenario = Scenario {
     name: "clock-steps",
-    what: "the clock of the leading coordinator, then of the primary's agent, is set by +1 h, -1 h, +10 years, -10 years and back: never two writers, nothing lost or started again, and afterwards new tokens and certificates are good",
+    what: "clock steps of ±1 hour and ±10 years in a coordinator and an agent cause no lost write or database restart, and leave new credentials valid",
     runs: 15,
     act: clock_steps,
     ..Scenario::DEFAULT

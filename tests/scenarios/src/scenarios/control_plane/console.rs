@@ -14,7 +14,7 @@ use crate::suite::{Effect, Scenario};
 
 pub const CONSOLE: Scenario = Scenario {
     name: "console",
-    what: "the web console acts as its role allows, follows a host loss and outlasts the quorum; that loss is one notification, and an update none",
+    what: "the web console enforces its role, shows a host loss and works without a quorum; the loss sends one notification, and an update none",
     images: &["backup", "backup-postgres-17", "backup-redis-8", "redis-8", "traefik"],
     medians: &[("page_behind_status_s", 2.0), ("notified_s", 30.0), ("status_without_quorum_s", 3.0)],
     effect: Effect::Spends,

@@ -22,7 +22,7 @@ use crate::suite::Scenario;
 
 pub const FSYNC: Scenario = Scenario {
     name: "coordinator-fsync",
-    what: "each fsync of the leading coordinator's log takes 1 to 5 s, then one fails: it stops and names the file, the others go on, it comes back, each acknowledged change is there once, no container restarts",
+    what: "the leading coordinator tolerates fsyncs of 1 to 5 s and exits on a failed one, and no acknowledged change is lost or repeated",
     runs: 20,
     act: fsync,
     ..Scenario::DEFAULT
@@ -30,7 +30,7 @@ pub const FSYNC: Scenario = Scenario {
 
 pub const DISK: Scenario = Scenario {
     name: "coordinator-disk",
-    what: "the leading coordinator's disk is full to the last byte: changes are refused with that reason, and go on when there is room; a bit of another log is flipped: it does not start, names file and offset, and is replaced",
+    what: "the leading coordinator survives a full disk, and one with a corrupt log refuses to start, names the file and offset, and is replaced",
     runs: 5,
     act: disk,
     ..Scenario::DEFAULT

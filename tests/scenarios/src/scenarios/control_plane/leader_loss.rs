@@ -21,7 +21,7 @@ use crate::witnesses::{Witnesses, longest_pause};
 
 pub const KILLED: Scenario = Scenario {
     name: "coordinators-killed",
-    what: "the leading coordinator killed, then another one, two at once and all three, under an operator's changes: each acknowledged one is there once, one coordinator alone takes none, no container restarts",
+    what: "killing one, two or all three coordinators loses or repeats no acknowledged change, and restarts no container",
     runs: 20,
     medians: &[("leader_gap_ms", 2_000.0)],
     act: coordinators_killed,
@@ -30,7 +30,7 @@ pub const KILLED: Scenario = Scenario {
 
 pub const PAUSED: Scenario = Scenario {
     name: "host-paused",
-    what: "the host of PostgreSQL's leader stands still for 2, 10 and 30 s: never two writers, nothing lost, all well afterwards",
+    what: "freezing the host of PostgreSQL's primary for 2, 10 and 30 s causes neither a second primary nor a lost write",
     runs: 5,
     act: host_paused,
     ..Scenario::DEFAULT

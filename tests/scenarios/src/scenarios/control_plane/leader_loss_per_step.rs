@@ -23,7 +23,7 @@ use crate::writer::{connections, judge_losses};
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "killed-at-each-step",
-        what: "the leading coordinator killed at each step that status shows of a rolling update, a switchover, and a coordinator's removal and joining, under writes: all end well, nothing is lost",
+        what: "an update, a switchover and a coordinator's replacement complete without loss although the leading coordinator is killed at each visible step",
         images: &["postgres-before"],
         runs: 5,
         act: killed_at_each_step,

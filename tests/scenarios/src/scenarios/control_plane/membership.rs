@@ -18,7 +18,7 @@ use crate::writer::connections;
 
 pub const GROW: Scenario = Scenario {
     name: "coordinators-grow",
-    what: "three coordinators become five, three, one and three again under writes, the leader among those removed",
+    what: "the coordinators go from three to five, three, one and three under writes, and no container restarts",
     hosts: 5,
     runs: 3,
     act: grow,
@@ -27,7 +27,7 @@ pub const GROW: Scenario = Scenario {
 
 pub const ADDRESS: Scenario = Scenario {
     name: "coordinator-address",
-    what: "the host of the leading coordinator gets another address under writes, and its old one back: both join again, no database restarts",
+    what: "the leading coordinator's host rejoins after each of two address changes, and no database restarts",
     runs: 3,
     act: address,
     ..Scenario::DEFAULT

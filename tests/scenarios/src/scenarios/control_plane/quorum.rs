@@ -15,7 +15,7 @@ use crate::suite::Scenario;
 
 pub const LOST: Scenario = Scenario {
     name: "quorum-lost",
-    what: "two of three coordinators are away for 60 s under writes, and one of them is removed while down and joins again empty: every change is refused in time, rows go on, no container restarts, changes go on afterwards",
+    what: "during 60 s without a quorum, changes are refused and database writes continue, and a wiped coordinator rejoins afterwards",
     runs: 5,
     act: quorum_lost,
     ..Scenario::DEFAULT

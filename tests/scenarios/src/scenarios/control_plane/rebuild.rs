@@ -22,7 +22,7 @@ use crate::writer::trust;
 
 pub const REBUILD: Scenario = Scenario {
     name: "rebuild",
-    what: "all three coordinators and their disks lost under writes: rebuilt from the agents, no container restarts",
+    what: "after all coordinators and their disks are lost, the state is rebuilt from the agents without a container restart",
     images: &["postgres-before"],
     runs: 3,
     act: rebuild,
@@ -31,7 +31,7 @@ pub const REBUILD: Scenario = Scenario {
 
 pub const WITHOUT: Scenario = Scenario {
     name: "rebuild-without",
-    what: "all coordinators lost and a host with a database for good: rebuilt from the others, which take its place",
+    what: "the state is rebuilt although a replica's host is lost with all coordinators, and that host's members are replaced",
     hosts: 4,
     runs: 3,
     effect: Effect::Spends,
@@ -41,7 +41,7 @@ pub const WITHOUT: Scenario = Scenario {
 
 pub const ALL_ENGINES: Scenario = Scenario {
     name: "all-engines-rebuild",
-    what: "all coordinators lost on a platform with every engine, all written to at once: no container restarts",
+    what: "the state is rebuilt from the agents under writes to every engine, without a container restart or a lost write",
     images: image_sets::ENGINES,
     runs: 3,
     act: all_engines,

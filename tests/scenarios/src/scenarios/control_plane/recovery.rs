@@ -23,7 +23,7 @@ use crate::writer::{Writer, connections, connections_of, judge_losses};
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "recover",
-        what: "two of three coordinators lost for good: the third goes on alone, two join anew, no container restarts",
+        what: "one surviving coordinator of three recovers the platform, and two new ones join, without a container restart",
         runs: 5,
         act: recover,
         ..Scenario::DEFAULT
@@ -32,7 +32,7 @@ pub const SCENARIOS: &[Scenario] = &[
     super::rebuild::WITHOUT,
     Scenario {
         name: "snapshot-restore",
-        what: "set back, as if a day later, to the schedule's snapshot from before two services were made: nothing is started again, one is taken back as it runs, one is given up",
+        what: "restoring an older snapshot restarts nothing, and of two services that it lacks, one is adopted and one retired",
         effect: Effect::Spends,
         act: restore,
         ..Scenario::DEFAULT

@@ -19,7 +19,7 @@ use crate::witnesses::{Witnesses, longest_pause};
 
 pub const CLONED: Scenario = Scenario {
     name: "agent-cloned",
-    what: "a copy of the primary's host runs beside it at another address: status names both, the first keeps its session, the copy leaves the private network and acknowledges no row, nothing is lost",
+    what: "a clone of the primary's host is reported, stays out of the mesh and acknowledges no write, while the original keeps its session",
     runs: 5,
     act: agent_cloned,
     ..Scenario::DEFAULT

@@ -18,7 +18,7 @@ use crate::writer::{Writer, connections, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "disk-pressure",
-    what: "disks of two hosts filled above 85 %, then above 95 %, at once: said, new work refused with the reason, no role moved, nothing started again, writes go on, all resumes",
+    what: "hosts whose disks are over 85 % or 95 % full are reported and take no new members, while existing members keep running",
     runs: 3,
     act: pressure,
     ..Scenario::DEFAULT

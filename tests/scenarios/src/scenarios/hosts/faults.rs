@@ -22,7 +22,7 @@ use crate::writer::{Writer, connections, judge_losses};
 
 pub const LOSS_HALF: Scenario = Scenario {
     name: "packet-loss-half",
-    what: "half of all packets between the hosts is lost for 20 s: whoever stops, never two writers, nothing acknowledged is lost, all well afterwards",
+    what: "PostgreSQL recovers from 20 s of 50 % packet loss without a second primary or a lost write",
     runs: 5,
     act: half_loss,
     ..Scenario::DEFAULT

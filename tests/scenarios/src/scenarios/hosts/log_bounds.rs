@@ -14,7 +14,7 @@ use crate::suite::Scenario;
 
 pub const LOG_BOUNDS: Scenario = Scenario {
     name: "log-bounds",
-    what: "a container writes 60 MiB to its standard output: its log files stay within three of 10 MB, and `logs` has the last lines",
+    what: "60 MiB of container output is rotated within three files of 10 MiB, and `logs` returns the last lines",
     runs: 3,
     act: log_bounds,
     ..Scenario::DEFAULT

@@ -17,7 +17,7 @@ use crate::writer::{judge_losses, verified};
 
 pub const REBOOT: Scenario = Scenario {
     name: "reboot-all",
-    what: "every host but the writers' own prepared, stopped in order, rebooted and taken back, one by one, under writes to every engine",
+    what: "`host reboot` reboots every host but the clients' in turn under writes to every engine, without a lost write or a moved member",
     images: image_sets::ENGINES,
     runs: 3,
     medians: &[("max_gap_ms", 8_000.0)],
@@ -27,7 +27,7 @@ pub const REBOOT: Scenario = Scenario {
 
 pub const REBOOT_EVERY: Scenario = Scenario {
     name: "reboot-every",
-    what: "`host reboot --all --one-by-one`, no host left out: what every engine acknowledged before is there, all members are where they were",
+    what: "`host reboot --all --one-by-one` keeps every engine's data, and every member on its host",
     images: image_sets::ENGINES,
     runs: 3,
     act: reboot_every,
@@ -36,7 +36,7 @@ pub const REBOOT_EVERY: Scenario = Scenario {
 
 pub const MAINTENANCE: Scenario = Scenario {
     name: "maintenance",
-    what: "a host rests and then loses power: nothing is replaced, a second host is refused, all comes back",
+    what: "a host in maintenance keeps its members through a power cut, and a second host is refused maintenance meanwhile",
     images: image_sets::ENGINES,
     runs: 3,
     act: maintenance,

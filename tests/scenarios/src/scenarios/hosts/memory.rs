@@ -14,7 +14,7 @@ use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "agent-memory",
-    what: "the memory of an agent with 30 members while it makes 1,000 containers anew: at most 15 MB, and no more in the second half than in the first",
+    what: "an agent with 30 members re-creates over 1,000 containers while its memory is measured",
     medians: &[("growth_mb", 1.0), ("largest_mb", 15.0)],
     effect: Effect::Changes,
     act: agents,

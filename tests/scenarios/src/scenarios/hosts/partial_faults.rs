@@ -27,7 +27,7 @@ use crate::writer::{connections, judge_losses};
 
 pub const ONE_WAY: Scenario = Scenario {
     name: "one-way-cut",
-    what: "PostgreSQL's leader is not heard by its synchronous standby's host for 40 s, then neither hears the other, and a third host hears both: never two writers, nothing lost, changes go on",
+    what: "one-way and two-way partitions between PostgreSQL's primary and its synchronous standby cause neither a second primary nor a lost write",
     runs: 20,
     act: one_way_cut,
     ..Scenario::DEFAULT
@@ -35,7 +35,7 @@ pub const ONE_WAY: Scenario = Scenario {
 
 pub const FROZEN: Scenario = Scenario {
     name: "agent-frozen",
-    what: "the agent of the primary's host, then the leading coordinator, stand still for 0.5 to 30 s: no role moves, no database is started again, nothing is lost",
+    what: "freezing the primary's agent or the leading coordinator for 0.5 to 30 s causes no database failover, restart or lost write",
     runs: 5,
     act: agent_frozen,
     ..Scenario::DEFAULT
@@ -43,7 +43,7 @@ pub const FROZEN: Scenario = Scenario {
 
 pub const RESTORED: Scenario = Scenario {
     name: "agent-restored",
-    what: "an agent's own files are put back from before an update: the members of the newest plan run on, nothing is lost",
+    what: "an agent whose state is restored from before an update gets the current host plan, and restarts no container",
     images: &["postgres-before"],
     runs: 5,
     act: agent_restored,

@@ -21,7 +21,7 @@ use crate::writer::{Writer, connections, connections_of, judge_losses};
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "replace",
-        what: "the leading member replaced by command, its etcd member too; nothing acknowledged is lost",
+        what: "`service replace` replaces PostgreSQL's primary and an etcd member under writes, without loss",
         hosts: 4,
         runs: 3,
         act: replace,
@@ -29,7 +29,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "host-lost",
-        what: "the primary's host lost for good: everything on it is rebuilt on a spare host, without operator",
+        what: "after the primary's host is lost, PostgreSQL's members on it are replaced on a spare host automatically and without loss",
         hosts: 4,
         runs: 3,
         act: host_lost,
@@ -37,7 +37,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "host-remove",
-        what: "a dead host is taken off the platform once nothing is left on it; late, it is refused and does no harm",
+        what: "a lost host can be removed only after its members are replaced, and its agent is rejected when it returns",
         hosts: 4,
         runs: 3,
         effect: Effect::Spends,
@@ -46,7 +46,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "scale",
-        what: "one more member and back, under writes",
+        what: "PostgreSQL gains a member, and gives it up again while it is the primary, without a lost write",
         hosts: 4,
         runs: 3,
         act: scale,
@@ -54,7 +54,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "drain",
-        what: "the primary's host emptied by command, under writes",
+        what: "`host drain` moves PostgreSQL off its primary's host under writes, without loss",
         hosts: 4,
         runs: 3,
         act: drain,
@@ -62,7 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "single-to-ha",
-        what: "a single database with rows in it becomes a cluster on the same data",
+        what: "a single PostgreSQL becomes a cluster of three under writes, without a restart of its first member or a lost write",
         act: single_to_ha,
         ..Scenario::DEFAULT
     },

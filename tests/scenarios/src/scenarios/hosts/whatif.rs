@@ -23,7 +23,7 @@ use crate::writer::{Reader, Writer, connections_of};
 
 pub const WHAT_IF: Scenario = Scenario {
     name: "all-engines-whatif",
-    what: "each coordinator and each two stopped, each host and each two killed under writes to every engine: what was predicted is what happened",
+    what: "`whatif` predicts correctly what the loss of any one or two hosts or coordinators does to every engine",
     images: image_sets::ENGINES,
     act: what_if,
     ..Scenario::DEFAULT

@@ -19,7 +19,7 @@ use crate::suite::{Effect, Scenario};
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "platform-create",
-        what: "the four commands of the install guide, from the Debian package, on three empty hosts: the drill passes",
+        what: "the install guide's commands create a platform from the Debian package on three empty hosts, and its drill passes",
         runs: 3,
         effect: Effect::Creates,
         act: four_commands,
@@ -35,7 +35,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "tunnel-create",
-        what: "a platform behind a jump host, whose coordinator the operator cannot reach; a closed mesh port is named",
+        what: "a platform is created through a jump host although its coordinator is not directly reachable, and a closed mesh port is reported",
         runs: 3,
         effect: Effect::Creates,
         act: behind_jump_host,

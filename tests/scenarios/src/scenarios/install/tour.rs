@@ -23,7 +23,7 @@ use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "tour",
-    what: "the README's tour; then the primary's host is lost in a bulk load, and the app's in a paused bad deploy, three times each",
+    what: "the README's example runs, and survives three host losses during a bulk load and three during a paused deploy",
     effect: Effect::Spends,
     act: run,
     ..Scenario::DEFAULT

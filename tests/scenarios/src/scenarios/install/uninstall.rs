@@ -16,7 +16,7 @@ use crate::suite::Scenario;
 /// It boots one host more than the platform has.
 pub const UNINSTALL: Scenario = Scenario {
     name: "uninstall",
-    what: "a host joins, carries a member, is removed, uninstalled, and is as it was before; refused while it belongs",
+    what: "`uninstall` is refused while a host belongs to a platform, and afterwards removes Muster's containers, networks, rules and data",
     runs: 3,
     medians: &[("differences", 0.0)],
     act: uninstall,

@@ -31,7 +31,7 @@ use crate::writer::judge_losses;
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "upgrade",
-        what: "a platform of an earlier version of Muster gets this one, host by host, under writes to every engine: nothing restarts",
+        what: "a platform of 0.1.0 is upgraded manually, host by host, under writes to every engine, and no container restarts",
         tier: Tier::Commit,
         images: IMAGES,
         runs: 3,
@@ -41,7 +41,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "downgrade",
-        what: "the same platform gets this version, a change, and the earlier one again, coordinators first: nothing restarts, nothing is lost",
+        what: "a platform is downgraded to an earlier build with the same state format, without a container restart or a lost write",
         images: IMAGES,
         runs: 3,
         effect: Effect::Spends,
@@ -53,7 +53,7 @@ pub const SCENARIOS: &[Scenario] = &[
 /// On hosts with sshd.
 pub const OVER_SSH: &[Scenario] = &[Scenario {
     name: "upgrade-ssh",
-    what: "`muster upgrade --ssh` upgrades a manually installed platform of an earlier version under writes to every engine: nothing restarts until the services take `defaults: 2`",
+    what: "`muster upgrade --ssh` upgrades a platform of 0.1.0 under writes, and no container restarts until the services take `defaults: 2`",
     images: image_sets::ENGINES,
     runs: 3,
     effect: Effect::Spends,
@@ -64,7 +64,7 @@ pub const OVER_SSH: &[Scenario] = &[Scenario {
 /// On a platform with PostgreSQL alone, which this version made.
 pub const MIDWAY: Scenario = Scenario {
     name: "upgrade-midway",
-    what: "while PostgreSQL gets another image under writes, the coordinators get the earlier programs, and these again: the update goes on with both and ends, nothing is lost",
+    what: "a rolling update of PostgreSQL completes without loss while the coordinators are downgraded and upgraded again",
     images: image_sets::ENGINES,
     runs: 5,
     act: midway,

@@ -25,7 +25,7 @@ use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "upgrade-updates",
-    what: "a platform of 0.3.0 is upgraded without a restart, and `muster update` empties its list under writes",
+    what: "a platform of 0.3.0 is upgraded without a restart, and `muster update` applies all pending updates under writes",
     images: &["mariadb-11", "traefik"],
     effect: Effect::Spends,
     act: run,

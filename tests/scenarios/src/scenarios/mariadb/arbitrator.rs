@@ -25,7 +25,7 @@ const DARK: Duration = Duration::from_secs(25);
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-two-kill-host",
-        what: "two members and an arbitrator: the host that takes the writes loses power and returns, then the arbitrator's",
+        what: "two Galera members with an arbitrator survive a power cut of the writer's host, then of the arbitrator's, without loss",
         images: image_sets::MARIADB,
         runs: 3,
         medians: &[("writer_gap_ms", 8_000.0)],
@@ -34,7 +34,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mariadb-two-update",
-        what: "two members and an arbitrator: a new image under load",
+        what: "two Galera members with an arbitrator are updated to another image under writes, without loss",
         images: image_sets::MARIADB,
         runs: 3,
         act: update,
@@ -42,7 +42,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mariadb-two-kill-all",
-        what: "two members and an arbitrator, all three killed at once, come back on one history",
+        what: "two Galera members and their arbitrator recover with every acknowledged row after all are killed at once",
         images: image_sets::MARIADB,
         runs: 3,
         act: kill_all,

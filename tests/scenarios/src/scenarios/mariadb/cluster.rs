@@ -29,7 +29,7 @@ const CHECK_PORT: u16 = 9200;
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-create",
-        what: "a Galera cluster forms: one member begins, the others copy it one by one, one history",
+        what: "one apply creates a Galera cluster with three synced members and one writer",
         images: image_sets::MARIADB,
         runs: 3,
         effect: Effect::Creates,
@@ -38,7 +38,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mariadb-kill-member",
-        what: "a member that clients do not write to is killed: restarted in place",
+        what: "a killed Galera member that is not the writer restarts and rejoins, without a lost write",
         images: image_sets::MARIADB,
         runs: 5,
         medians: &[("max_gap_ms", 8_000.0)],
@@ -47,7 +47,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mariadb-kill-writer",
-        what: "the member that clients write to is killed: another takes the writing",
+        what: "when Galera's writer is killed, another member takes over without a lost write or two concurrent writers",
         images: image_sets::MARIADB,
         runs: 10,
         medians: &[("max_gap_ms", 8_000.0)],
@@ -56,7 +56,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mariadb-kill-host",
-        what: "the host of the member that clients write to loses power and returns",
+        what: "when the host of Galera's writer loses power, another member takes over without loss, and the old writer rejoins",
         images: image_sets::MARIADB,
         runs: 5,
         medians: &[("max_gap_ms", 8_000.0)],
@@ -67,7 +67,7 @@ pub const SCENARIOS: &[Scenario] = &[
     crate::scenarios::all_engines::one_writer::MARIADB_PAUSED,
     Scenario {
         name: "mariadb-switchover",
-        what: "the writing moves by command, after one proxy has read its file anew: never two writers",
+        what: "a Galera switchover never has two writers, even for sessions that predate a proxy's reload",
         images: image_sets::MARIADB,
         runs: 5,
         medians: &[("max_gap_ms", 2_000.0)],
@@ -76,7 +76,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mariadb-broken-image",
-        what: "an image that never becomes healthy pauses the update; rollback works",
+        what: "a MariaDB image that never becomes healthy pauses the update after one member, and `service rollback` reverts it",
         images: &["mariadb-11", "mariadb-before", "mariadb-broken"],
         runs: 3,
         act: broken_image,
@@ -84,7 +84,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mariadb-kill-all",
-        what: "all members killed at once under writes: back with one history and every acknowledged row",
+        what: "a Galera cluster whose members are all killed at once recovers with its UUID and every acknowledged row",
         images: image_sets::MARIADB,
         runs: 3,
         act: kill_all,
@@ -92,7 +92,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mariadb-kill-pair",
-        what: "the member that clients write to is killed, and the next one while the others still agree on that: back with one history",
+        what: "a Galera cluster recovers without loss when its writer and a second member are killed 1.5 s apart",
         images: image_sets::MARIADB,
         runs: 3,
         act: kill_pair,
@@ -100,7 +100,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mariadb-cold-start",
-        what: "all members stopped in an orderly way, one after another: begun anew by the platform where the most was written",
+        what: "a Galera cluster whose members were all shut down cleanly is bootstrapped automatically, with every acknowledged row",
         images: image_sets::MARIADB,
         runs: 3,
         act: cold_start,
@@ -112,7 +112,7 @@ pub const SCENARIOS: &[Scenario] = &[
     crate::scenarios::all_engines::drills::MARIADB,
     Scenario {
         name: "mariadb-secret-rotate",
-        what: "all passwords change under load; open sessions stay",
+        what: "MariaDB's passwords are rotated under writes: open sessions continue, and the old password is rejected",
         images: image_sets::MARIADB,
         runs: 3,
         act: crate::scenarios::security::rotate::mariadb,
@@ -120,7 +120,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mariadb-foreign-volume",
-        what: "a member's data is exchanged for another cluster's: it says so and is not overwritten; with its own data it joins",
+        what: "a Galera member with another cluster's data reports it and leaves it intact, and rejoins once its own data is back",
         images: image_sets::MARIADB,
         runs: 3,
         act: foreign_volume,
@@ -128,7 +128,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mariadb-tls",
-        what: "clients check MariaDB's certificate; it changes under load, and TLS becomes a must",
+        what: "MariaDB's certificate is verified and rotated, and `tls: required` is enforced, without interrupting a connected client",
         images: image_sets::MARIADB,
         runs: 3,
         medians: &[("max_gap_ms", 500.0)],
@@ -138,7 +138,7 @@ pub const SCENARIOS: &[Scenario] = &[
     // After all that expect the usual image: it leaves another one.
     Scenario {
         name: "mariadb-rolling-update",
-        what: "another version under load, the member that clients write to last",
+        what: "a Galera cluster is updated to another image under writes, without loss or a write gap above 5 s",
         images: image_sets::MARIADB,
         runs: 3,
         medians: &[("max_gap_ms", 2_000.0)],

@@ -30,7 +30,7 @@ pub const HOSTS: Scenario = Scenario {
 
 pub const HISTORIES: Scenario = Scenario {
     name: "mariadb-two-histories",
-    what: "all members stopped, one's data belongs to another cluster: the table of all volumes is told, begun without it on an operator's word only",
+    what: "a cold start that finds another cluster's data on one volume reports both UUIDs, and continues only after a confirmation",
     images: image_sets::MARIADB,
     runs: 3,
     act: two_histories,

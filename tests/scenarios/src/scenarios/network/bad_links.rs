@@ -20,7 +20,7 @@ use crate::witnesses::{Witnesses, longest_pause};
 
 pub const BAD_LINKS: Scenario = Scenario {
     name: "bad-links",
-    what: "packets between the hosts take 75 ± 50 ms for twice 20 s, overtake each other and arrive twice: nobody is called down, no role moves, nothing is lost, and with `--timings wan` every change is taken",
+    what: "delayed, reordered and duplicated packets mark no host down and cause no database failover, and with `--timings wan` fail no change",
     runs: 5,
     act: bad_links,
     ..Scenario::DEFAULT

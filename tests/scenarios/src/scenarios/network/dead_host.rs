@@ -25,7 +25,7 @@ const SPELL: Duration = Duration::from_secs(20);
 /// What this file shows.
 pub const DEAD_HOST: Scenario = Scenario {
     name: "dead-host",
-    what: "a host goes dark: connections to its members are gone within 1 s after down; a silent agent resets nothing",
+    what: "connections to a partitioned host are reset within 1 s after it is marked down, but not if only its agent is stopped",
     runs: 5,
     medians: &[("gone_after_down_ms", 1_000.0)],
     act: dead_host,

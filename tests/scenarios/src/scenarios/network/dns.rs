@@ -23,7 +23,7 @@ use crate::{name_server, specs};
 
 pub const DNS: Scenario = Scenario {
     name: "dns",
-    what: "applications ask DNS: used services answer from the first moment, others do not, outside names only with egress; without the agent nothing waits",
+    what: "an app resolves only the services that it uses, and external names only with egress; a stopped agent delays no external lookup",
     runs: 3,
     act: dns,
     ..Scenario::DEFAULT

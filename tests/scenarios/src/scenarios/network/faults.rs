@@ -22,7 +22,7 @@ use crate::suite::Scenario;
 
 pub const FAULTS: Scenario = Scenario {
     name: "network-faults",
-    what: "WireGuard's process, an agent and Docker killed under a connection between two hosts, which goes on; packets with a third host's address, which are dropped; a reboot, at which the packet filter is there before any member",
+    what: "a mesh connection survives the crash of WireGuard, the agent and Docker; spoofed packets are dropped; the firewall precedes members at boot",
     runs: 3,
     act: faults,
     ..Scenario::DEFAULT

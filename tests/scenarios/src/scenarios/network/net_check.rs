@@ -16,7 +16,7 @@ use crate::suite::Scenario;
 
 pub const NET_CHECK: Scenario = Scenario {
     name: "net-check",
-    what: "a way between two hosts cut, a UDP port shut, large packets lost, forwarding switched off: `net check` names each where it is, and nothing else",
+    what: "`net check` reports exactly the fault for a partition, a closed UDP port, a small path MTU and disabled forwarding",
     runs: 3,
     act: net_check,
     ..Scenario::DEFAULT

@@ -18,7 +18,7 @@ use crate::suite::Scenario;
 
 pub const FOLLOWS: Scenario = Scenario {
     name: "name-follows",
-    what: "a proxy's host is emptied: an application that was never restarted reaches the database by the same name, and finds nobody by a name that it does not declare",
+    what: "a service's name follows its proxies through a drain without a restart of the app, and undeclared names do not resolve",
     runs: 3,
     act: follows,
     ..Scenario::DEFAULT

@@ -18,7 +18,7 @@ use crate::suite::Scenario;
 
 pub const STABLE_NAME: Scenario = Scenario {
     name: "stable-name",
-    what: "a client with one cached address keeps connecting: a proxy is killed; then, with all coordinators down, its own agent restarts and a proxy's host loses power",
+    what: "a cached service address survives a killed proxy and, with all coordinators down, an agent restart and the loss of a proxy's host",
     runs: 3,
     medians: &[("failed", 1.0)],
     act: stable_name,

@@ -23,7 +23,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "mariadb-grow",
-        what: "a single MariaDB names its unsafe tables, then becomes a Galera cluster under writes; no acknowledged row is lost",
+        what: "a single MariaDB reports its unsafe tables, then becomes a Galera cluster under writes without loss",
         images: &["mariadb-11"],
         runs: 3,
         act: mariadb_grow,

@@ -20,7 +20,7 @@ const REJOINED_MS: u64 = 20_000;
 /// Drills by agents alone.
 pub const KILL_REPLICA: Scenario = Scenario {
     name: "kill-replica",
-    what: "a replica's container killed: next to no gap",
+    what: "a drill that kills a PostgreSQL replica loses no write, and a drill that would freeze Patroni is refused",
     runs: 5,
     medians: &[("rto_ms", 2_500.0)],
     act: kill_replica,
@@ -28,7 +28,7 @@ pub const KILL_REPLICA: Scenario = Scenario {
 };
 pub const FULL_OUTAGE: Scenario = Scenario {
     name: "full-outage",
-    what: "all members killed at once and held back for 10 s: they come back by themselves with every acknowledged row",
+    what: "PostgreSQL recovers automatically with every acknowledged row after all members are killed and kept down for 10 s",
     runs: 3,
     act: full_outage,
     ..Scenario::DEFAULT

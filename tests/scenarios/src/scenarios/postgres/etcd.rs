@@ -19,7 +19,7 @@ use crate::writer::judge_losses;
 /// What this file shows.
 pub const DEFRAGMENT: Scenario = Scenario {
     name: "etcd-defragment",
-    what: "etcd's large and empty files are made smaller one by one; full ones, with the alarm, too; PostgreSQL takes writes",
+    what: "etcd is defragmented member by member, and its `NOSPACE` alarm is cleared, while PostgreSQL accepts writes",
     runs: 3,
     medians: &[("max_gap_ms", 500.0)],
     act: defragment,

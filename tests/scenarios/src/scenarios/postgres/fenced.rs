@@ -18,7 +18,7 @@ use crate::witnesses::{Witnesses, longest_pause};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "postgres-fenced",
-    what: "the primary's host is partitioned or paused in seven ways: it is fenced, nothing is lost, and two members never acknowledge",
+    what: "a primary whose host is partitioned or frozen in seven ways is fenced, without a lost write or two concurrent primaries",
     runs: 3,
     act: fenced,
     ..Scenario::DEFAULT

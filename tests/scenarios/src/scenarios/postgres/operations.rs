@@ -25,7 +25,7 @@ const IN_PLACE_MAX_MS: u64 = 6_000;
 /// What this file shows.
 pub const RESTART_ASKED: Scenario = Scenario {
     name: "postgres-restart-asked",
-    what: "a parameter that needs a restart takes effect member by member, also a lower one; a declared extension is there",
+    what: "raising and lowering `max_connections` restarts the members without loss, and a declared extension is created",
     runs: 3,
     act: restart_asked,
     ..Scenario::DEFAULT
@@ -34,7 +34,7 @@ pub const RESTART_ASKED: Scenario = Scenario {
 /// The log that a replica needs is gone.
 pub const RECLONE: Scenario = Scenario {
     name: "postgres-reclone",
-    what: "a replica whose log is gone on the leader copies it anew by itself",
+    what: "a replica is re-cloned automatically when the primary no longer has the WAL that it needs",
     runs: 3,
     act: reclone,
     ..Scenario::DEFAULT
@@ -43,7 +43,7 @@ pub const RECLONE: Scenario = Scenario {
 /// The same for a leader, whose server waits for that log before it runs at all.
 pub const LATE_LEADER: Scenario = Scenario {
     name: "postgres-late-leader",
-    what: "a leader that returns when the log it needs is gone copies the new one anew by itself",
+    what: "a former primary is re-cloned automatically when it returns after the WAL that it needs was removed",
     runs: 3,
     act: late_leader,
     ..Scenario::DEFAULT
@@ -52,7 +52,7 @@ pub const LATE_LEADER: Scenario = Scenario {
 /// What it wrote while it was cut off is nobody's, and cannot be taken back.
 pub const REWIND_FAILED: Scenario = Scenario {
     name: "postgres-rewind-failed",
-    what: "a leader that went apart from the others and cannot be rewound copies the new leader anew by itself",
+    what: "a diverged former primary rejoins automatically although `pg_rewind` fails, and no acknowledged write is lost",
     runs: 3,
     act: rewind_failed,
     ..Scenario::DEFAULT
@@ -61,7 +61,7 @@ pub const REWIND_FAILED: Scenario = Scenario {
 /// Nobody has to be there.
 pub const ROLLS_BACK: Scenario = Scenario {
     name: "postgres-rolls-back",
-    what: "with `on_failure: rollback` an image that never becomes healthy is taken back by itself",
+    what: "with `on_failure: rollback`, a PostgreSQL image that never becomes healthy is rolled back automatically",
     images: &["postgres-broken"],
     runs: 3,
     act: rolls_back,

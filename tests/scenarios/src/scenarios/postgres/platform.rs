@@ -7,7 +7,7 @@ use crate::suite::{Effect, Scenario, Tier};
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "up",
-        what: "hosts, coordinators, agents, an app applied, status and logs",
+        what: "coordinators and agents form a platform that runs an app, and `status`, `logs` and `exec` work",
         tier: Tier::Commit,
         effect: Effect::Creates,
         act: s::install::bring_up::up,
@@ -15,28 +15,28 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "leader-killed-in-apply",
-        what: "an apply goes on when the leading coordinator dies",
+        what: "an apply completes although the leading coordinator is killed during it",
         tier: Tier::Commit,
         act: s::install::bring_up::leader_killed_in_apply,
         ..Scenario::DEFAULT
     },
     Scenario {
         name: "bootstrap",
-        what: "PostgreSQL forms and all members stream",
+        what: "one apply creates a PostgreSQL cluster with a primary and a synchronous standby, and each member on its own host",
         tier: Tier::Commit,
         act: s::postgres::bootstrap::bootstrap,
         ..Scenario::DEFAULT
     },
     Scenario {
         name: "audiences",
-        what: "only declared audiences reach a port, on the same host and on another",
+        what: "only a port's declared audience can reach it, from the same host or from another",
         tier: Tier::Commit,
         act: s::network::audiences::audiences,
         ..Scenario::DEFAULT
     },
     Scenario {
         name: "repair",
-        what: "removed containers, networks, files and rules are back within 10 s",
+        what: "the agent repairs removed containers, networks and firewall rules, and edited files, within 10 s",
         tier: Tier::Commit,
         act: s::hosts::drift::repair,
         ..Scenario::DEFAULT
@@ -51,7 +51,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "nft-flush",
-        what: "every packet filter flushed at once under writes, then a firewall that drops what it does not know",
+        what: "Muster's firewall rules return within 10 s of a flush on every host, and writes continue behind another default-drop firewall",
         runs: 5,
         medians: &[("back_s", 10.0)],
         act: s::network::firewall_flush::nft_flush,
@@ -59,7 +59,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "kill-primary",
-        what: "the primary's container killed: gap, losses, who acted; then its host loses power, and is fenced",
+        what: "PostgreSQL loses no write when its primary is killed, or when the primary's host loses power and is fenced",
         tier: Tier::Commit,
         runs: 10,
         medians: &[("rto_ms", 2_500.0)],
@@ -73,7 +73,7 @@ pub const SCENARIOS: &[Scenario] = &[
     super::connecting::SCENARIO,
     Scenario {
         name: "kill-primary-held",
-        what: "the same with its restart made impossible",
+        what: "PostgreSQL fails over within 15 s and without loss when its killed primary cannot restart",
         runs: 5,
         medians: &[("rto_ms", 2_500.0)],
         act: s::postgres::drills::kill_primary_held,
@@ -81,21 +81,21 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "kill-primary-alone",
-        what: "killed while no standby streams: restarted in place, never released",
+        what: "a primary that is killed while no standby streams restarts in place, and keeps its role and every acknowledged row",
         runs: 5,
         act: s::hosts::faults::kill_primary_alone,
         ..Scenario::DEFAULT
     },
     Scenario {
         name: "secret-rotate",
-        what: "all passwords of PostgreSQL change under load, a coordinator dies in it; nobody is cut off",
+        what: "PostgreSQL's passwords are rotated although the leading coordinator is killed: open sessions continue, and the old password is rejected",
         runs: 3,
         act: s::security::rotate::postgres,
         ..Scenario::DEFAULT
     },
     Scenario {
         name: "postgres-tls",
-        what: "clients check PostgreSQL's certificate; it changes under load, and TLS becomes a must, without a gap",
+        what: "PostgreSQL's certificate is verified and rotated, and `tls: required` is enforced, without interrupting a connected client",
         runs: 3,
         medians: &[("max_gap_ms", 500.0)],
         act: s::security::tls::postgres,
@@ -103,7 +103,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "ca-rotate",
-        what: "the platform gets a new CA under load: no session ends, nothing is restarted, the old one's holders are refused",
+        what: "rotating the platform's CA ends no session and restarts no database, and credentials of the old CA are rejected",
         runs: 3,
         medians: &[("took_ms", 60_000.0), ("max_gap_ms", 500.0)],
         act: s::security::ca::rotate,
@@ -111,7 +111,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "metrics",
-        what: "exporters beside members of PostgreSQL, MariaDB and Redis: who reads them, what they show, and that nobody notices them",
+        what: "metrics of PostgreSQL, MariaDB, Redis and NATS are readable only in the monitoring network, and enabling them restarts no member",
         images: image_sets::ENGINES,
         runs: 3,
         act: s::all_engines::metrics::metrics,
@@ -119,7 +119,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "switchover",
-        what: "the leading role moves by command",
+        what: "a PostgreSQL switchover loses no write, and interrupts writes for at most 3 s",
         runs: 5,
         medians: &[("max_gap_ms", 3_000.0)],
         act: s::postgres::update::switchover,
@@ -127,14 +127,14 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "broken-image",
-        what: "an image that never becomes healthy pauses the update; rollback works",
+        what: "a PostgreSQL image that never becomes healthy pauses the update after one member, and `service rollback` reverts it",
         images: &["postgres-broken"],
         act: s::postgres::update::broken_image,
         ..Scenario::DEFAULT
     },
     Scenario {
         name: "kill-host",
-        what: "the primary's host loses power and returns",
+        what: "when the primary's host loses power, PostgreSQL fails over without loss, and the old primary rejoins",
         runs: 14,
         medians: &[("rto_ms", 25_000.0), ("streams_again_s", 60.0)],
         act: s::postgres::drills::kill_host,
@@ -142,28 +142,28 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "headless",
-        what: "no coordinator: a replica killed, a host power-cycled, databases come back",
+        what: "with all coordinators stopped, a killed replica and one on a power-cycled host resume streaming",
         runs: 5,
         act: s::hosts::faults::headless,
         ..Scenario::DEFAULT
     },
     Scenario {
         name: "engine-frozen",
-        what: "dockerd of the primary's host frozen: nothing moves, status says it",
+        what: "a frozen Docker daemon on the primary's host is reported, and causes no failover or restart",
         runs: 5,
         act: s::hosts::faults::engine_frozen,
         ..Scenario::DEFAULT
     },
     Scenario {
         name: "partition",
-        what: "the primary's host cut off: never two writers, nothing acknowledged is lost, and only the majority takes a change",
+        what: "partitioning the primary's host causes neither a second primary nor a lost write, and only the majority accepts changes",
         runs: 20,
         act: s::hosts::faults::partition,
         ..Scenario::DEFAULT
     },
     Scenario {
         name: "packet-loss",
-        what: "a fifth of all packets between the hosts is lost for a minute: nobody is called down, no role moves, nothing is lost",
+        what: "a minute of 20 % packet loss marks no host down, and causes no database failover, restart or lost write",
         runs: 5,
         act: s::hosts::faults::packet_loss,
         ..Scenario::DEFAULT
@@ -198,7 +198,7 @@ pub const SCENARIOS: &[Scenario] = &[
     // After all that expect the usual image: it leaves another one.
     Scenario {
         name: "rolling-update",
-        what: "a new image under load, the coordinators' leader killed in the middle",
+        what: "a rolling update of PostgreSQL completes with at most one write gap of 3 s, although the leading coordinator is killed",
         tier: Tier::Commit,
         images: &["postgres-before"],
         runs: 3,
@@ -208,14 +208,14 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "identity",
-        what: "wrong tokens and certificates are refused and audited",
+        what: "invalid join tokens and an agent's certificate in an operator's role are rejected, and reused or expired tokens are audited",
         tier: Tier::Commit,
         act: s::security::identity::identity,
         ..Scenario::DEFAULT
     },
     Scenario {
         name: "down",
-        what: "nothing of ours is left",
+        what: "removing the emulated hosts leaves no process, namespace, mount or network setting on the test machine",
         tier: Tier::Commit,
         effect: Effect::Spends,
         act: s::install::bring_up::down,

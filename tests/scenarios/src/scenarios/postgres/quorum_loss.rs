@@ -18,7 +18,7 @@ use crate::writer::{Writer, connections};
 
 pub const LOST: Scenario = Scenario {
     name: "postgres-hosts-lost",
-    what: "two of five hosts are permanently lost, with the primary and most of etcd: nothing is replaced or promoted before a confirmation, and then the service recovers",
+    what: "PostgreSQL recovers from the permanent loss of two of five hosts, including the primary's, and loses writes only after a confirmation",
     hosts: 5,
     runs: 3,
     effect: Effect::Spends,

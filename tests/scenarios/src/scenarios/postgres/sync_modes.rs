@@ -19,7 +19,7 @@ use crate::writer::{LAST_WRITES, connections, judge_losses, judge_losses_within}
 
 pub const STRICT: Scenario = Scenario {
     name: "postgres-strict",
-    what: "`synchronous_strict`: without a replica nothing is acknowledged, and writes go on with the first that is back",
+    what: "with `synchronous_strict`, no write is acknowledged without a replica, and writes resume when the replicas return",
     runs: 3,
     act: strict,
     ..Scenario::DEFAULT
@@ -27,7 +27,7 @@ pub const STRICT: Scenario = Scenario {
 
 pub const ASYNCHRONOUS: Scenario = Scenario {
     name: "postgres-asynchronous",
-    what: "`synchronous: false`: the leader is gone, no more is lost than the last two seconds of rows; another major version is refused",
+    what: "with `synchronous: false`, a failover loses at most two seconds of writes; an image of another major version is refused",
     runs: 3,
     act: asynchronous,
     ..Scenario::DEFAULT

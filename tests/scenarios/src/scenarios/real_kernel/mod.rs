@@ -18,7 +18,7 @@ use crate::suite::{Effect, Scenario, Tier};
 
 pub const SITE: Scenario = Scenario {
     name: "real-kernel",
-    what: "a virtual machine with PostgreSQL's primary, a floating address and an app's volume: backups, drills, a reboot, a power cut and `muster patch`",
+    what: "a virtual machine with PostgreSQL's primary, a floating address and a volume passes backups, drills, a reboot, a power cut and `muster patch`",
     tier: Tier::Vm,
     // The virtual machine has no time for a coordinator beside this site.
     hosts: 4,
@@ -30,7 +30,7 @@ pub const SITE: Scenario = Scenario {
 
 pub const ENGINES: Scenario = Scenario {
     name: "real-kernel-engines",
-    what: "MariaDB, Redis and S3 in turn, on a virtual machine with a coordinator and its data on LUKS, which loses power under writes",
+    what: "MariaDB, Redis and S3 each recover when a virtual machine with a coordinator and its data on LUKS loses power under writes",
     hosts: 3,
     images: &["mariadb-11", "minio", "redis-8"],
     act: engines::run,

@@ -29,7 +29,7 @@ const DOCKER: Duration = Duration::from_secs(20);
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-create",
-        what: "a Redis Cluster forms: masters on hosts of their own, no shard on one host",
+        what: "one apply creates a Redis cluster in which no host has two primaries, or two members of a shard",
         images: image_sets::REDIS,
         runs: 3,
         effect: Effect::Creates,
@@ -38,7 +38,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-kill-master",
-        what: "a master's container killed: restarted in place",
+        what: "a killed Redis cluster primary restarts and ends as the primary, without a lost write",
         images: image_sets::REDIS,
         runs: 5,
         medians: &[("rto_ms", 8_500.0)],
@@ -47,7 +47,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-kill-master-held",
-        what: "the same with its restart held back: a replica is elected, also with `node_timeout: 2s`; masters spread again",
+        what: "a replica is elected when a killed Redis primary cannot restart, also with `node_timeout: 2s`, and the primaries are rebalanced",
         images: image_sets::REDIS,
         runs: 5,
         medians: &[("rto_ms", 8_500.0), ("quick_rto_ms", 5_000.0)],
@@ -56,7 +56,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-kill-host",
-        what: "a master's host loses power and returns; masters spread again by themselves",
+        what: "a Redis cluster fails over when a primary's host loses power, and rebalances its primaries after the host returns",
         images: image_sets::REDIS,
         runs: 5,
         medians: &[("rto_ms", 8_500.0)],
@@ -67,7 +67,7 @@ pub const SCENARIOS: &[Scenario] = &[
     crate::scenarios::all_engines::one_writer::REDIS_PAUSED,
     Scenario {
         name: "redis-secret-rotate",
-        what: "all passwords change under load: both are good until every member takes the new one",
+        what: "a Redis cluster's passwords are rotated under writes: open sessions continue, and the old password is rejected",
         images: image_sets::REDIS,
         runs: 3,
         act: crate::scenarios::security::rotate::redis,
@@ -75,7 +75,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-switchover",
-        what: "a shard's master moves by command, stays there, and goes back by command",
+        what: "a shard's switchover loses no write, and rebalancing does not undo it",
         images: image_sets::REDIS,
         runs: 5,
         medians: &[("max_gap_ms", 500.0)],
@@ -84,7 +84,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-broken-image",
-        what: "an image that never becomes healthy pauses the update; rollback works",
+        what: "a Redis image that never becomes healthy pauses a cluster's update after one member, and `service rollback` reverts it",
         images: &["redis-8", "redis-broken", "redis-next"],
         runs: 3,
         act: broken_image,
@@ -92,7 +92,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-emptied-master",
-        what: "a master that lost its data waits for an election: its replica keeps every key",
+        what: "a Redis primary that restarts without its data does not empty its replica, and no key is lost",
         images: image_sets::REDIS,
         runs: 3,
         act: emptied_master,
@@ -100,7 +100,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-replicas",
-        what: "one more replica for each shard under load, and one less again",
+        what: "each Redis shard gains and then loses a replica under writes, without a lost write",
         images: image_sets::REDIS,
         runs: 3,
         act: replicas,
@@ -113,7 +113,7 @@ pub const SCENARIOS: &[Scenario] = &[
     // After all that expect the usual image: it leaves another one.
     Scenario {
         name: "redis-rolling-update",
-        what: "a new image under load: replicas first, each master after it gave its role away",
+        what: "a Redis cluster is updated to another image under writes, without loss or a write gap above 3 s",
         images: image_sets::REDIS,
         runs: 3,
         medians: &[("max_gap_ms", 500.0)],
@@ -123,7 +123,7 @@ pub const SCENARIOS: &[Scenario] = &[
     // Those with more hosts come last, because each change of size creates a new platform.
     Scenario {
         name: "redis-reshard",
-        what: "a fourth shard under load, the leading coordinator killed in the middle, and three shards again",
+        what: "a Redis cluster goes from three shards to four and back without loss, although the leading coordinator is killed",
         hosts: 4,
         images: image_sets::REDIS,
         runs: 3,

@@ -27,7 +27,7 @@ const ALONE_MS: u64 = 7_000 + 1_000;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "redis-fenced",
-    what: "`failover: automatic`: the primary's host is partitioned with a client; no operator acts, the loss is bounded, and the old primary returns as a replica",
+    what: "with `failover: automatic`, a partitioned Redis primary is replaced with bounded loss, and returns as a replica",
     images: image_sets::REDIS,
     runs: 3,
     medians: &[("max_gap_ms", 4_000.0)],

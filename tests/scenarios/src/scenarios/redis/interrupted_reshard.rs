@@ -24,7 +24,7 @@ const FIRST_SHARD: u32 = 5_461;
 /// Shown by itself.
 pub const TORN: Scenario = Scenario {
     name: "redis-torn-slot",
-    what: "a hash slot on its way when its source is lost: the platform brings its keys together again",
+    what: "a hash slot migration that is interrupted by the loss of its source is repaired automatically, with all of its keys",
     images: image_sets::REDIS,
     runs: 3,
     act: torn,

@@ -28,7 +28,7 @@ const SPELL: Duration = Duration::from_secs(20);
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-replicated-kill",
-        what: "the master's container killed: restarted in place, leads again",
+        what: "the killed primary of a replicated Redis restarts and keeps its role, without a lost write",
         images: image_sets::REDIS,
         runs: 5,
         act: kill,
@@ -36,7 +36,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-replicated-held",
-        what: "the same with its restart held back: its stop is confirmed, the replica leads",
+        what: "the replica is promoted when the killed primary of a replicated Redis cannot restart, and the two never write concurrently",
         images: image_sets::REDIS,
         runs: 5,
         act: kill_held,
@@ -44,7 +44,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-replicated-switchover",
-        what: "the role moves by command, and back",
+        what: "a replicated Redis switches over and back without a lost write",
         images: image_sets::REDIS,
         runs: 5,
         medians: &[("max_gap_ms", 2_000.0)],
@@ -53,7 +53,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-tls",
-        what: "clients check Redis' certificate; it changes under load, and TLS becomes a must, without a gap",
+        what: "a replicated Redis's certificate is verified and rotated, and `tls: required` is enforced, without interrupting a connected client",
         images: image_sets::REDIS,
         runs: 3,
         medians: &[("max_gap_ms", 500.0)],
@@ -62,7 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-replicated-update",
-        what: "a new image under load: the replica, the role, the old master",
+        what: "a replicated Redis is updated to another image under writes, without loss",
         images: image_sets::REDIS,
         runs: 3,
         medians: &[("max_gap_ms", 2_000.0)],
@@ -71,7 +71,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-replicated-broken",
-        what: "an image that never becomes healthy pauses the update at the replica; rollback works",
+        what: "an image that never becomes healthy pauses a replicated Redis's update after one member, and `service rollback` reverts it",
         images: &["redis-8", "redis-broken", "redis-next"],
         runs: 3,
         act: broken_image,
@@ -79,7 +79,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-min-replicas",
-        what: "`min_replicas: 1`: without a replica writes are refused, and go on once one is back",
+        what: "with `min_replicas: 1`, Redis acknowledges no write while its replica is down",
         images: image_sets::REDIS,
         runs: 3,
         act: min_replicas,
@@ -87,7 +87,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-replicated-rotate",
-        what: "all passwords change under load; open sessions stay",
+        what: "a replicated Redis's passwords are rotated under writes: open sessions continue, and the old password is rejected",
         images: image_sets::REDIS,
         runs: 3,
         act: |platform| {
@@ -97,7 +97,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-replicated-dark",
-        what: "the master's host is silent: nobody leads before an operator's word; the old master returns without coordinators and does no harm",
+        what: "a replicated Redis that loses its primary's host fails over only after a confirmation, and the old primary returns as a replica",
         images: image_sets::REDIS,
         runs: 3,
         act: dark,
@@ -105,7 +105,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-replicated-scale",
-        what: "one more replica and one less again; the replica replaced on another host",
+        what: "a replicated Redis gains, loses and replaces a replica under writes, without a lost write",
         images: image_sets::REDIS,
         runs: 3,
         act: scale,

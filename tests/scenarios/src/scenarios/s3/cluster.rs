@@ -30,7 +30,7 @@ const BEFORE: Duration = Duration::from_secs(5);
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "s3-create",
-        what: "S3 on three hosts from one file: a user writes, the default login is refused, and no server starts without a login",
+        what: "one apply creates S3 on three hosts, which accepts a declared user, rejects MinIO's default login and does not start without credentials",
         images: image_sets::S3,
         runs: 3,
         effect: Effect::Creates,
@@ -40,7 +40,7 @@ pub const SCENARIOS: &[Scenario] = &[
     crate::scenarios::all_engines::members::S3_REFUSALS,
     Scenario {
         name: "s3-kill-member",
-        what: "one member's container is killed: gap, losses",
+        what: "a killed S3 server restarts, and no acknowledged object is lost",
         images: image_sets::S3,
         runs: 5,
         medians: &[("max_gap_ms", 1_000.0)],
@@ -49,7 +49,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "s3-broken-image",
-        what: "a server that ends at once pauses the update before any member is touched; rollback works",
+        what: "an S3 image that exits at once pauses the update before any member restarts, and `service rollback` reverts it",
         images: &["minio", "minio-broken", "minio-next"],
         runs: 3,
         act: broken_image,
@@ -57,7 +57,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "s3-full-stop",
-        what: "all members killed at once come back with every object",
+        what: "S3 recovers with every acknowledged object after all servers are killed at once",
         images: image_sets::S3,
         runs: 3,
         act: full_stop,
@@ -72,7 +72,7 @@ pub const SCENARIOS: &[Scenario] = &[
     super::layouts::WIDE,
     Scenario {
         name: "s3-secret-rotate",
-        what: "users' keys change without an interruption, the login of the deployment by one that is announced",
+        what: "S3's user keys are rotated without a restart, and its root credentials with an announced interruption",
         images: image_sets::S3,
         runs: 3,
         act: crate::scenarios::security::rotate::s3,
@@ -80,7 +80,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "s3-heal",
-        what: "a host away while objects are written, the other servers killed: healed before another host goes, nothing is lost",
+        what: "objects written while a host was down are healed after it returns, and survive the loss of another host",
         images: image_sets::S3,
         runs: 3,
         act: super::heal::heal,
@@ -88,7 +88,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "s3-tls",
-        what: "clients check the certificate of S3's proxies; it changes under load, and TLS becomes a must, without a gap",
+        what: "the certificate of S3's proxies is verified and rotated, and `tls: required` is enforced, without interrupting a connected client",
         images: image_sets::S3,
         runs: 3,
         medians: &[("max_gap_ms", 500.0)],
@@ -97,7 +97,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "s3-rolling-update",
-        what: "another build of the server: two back to back, then the third, fewer than 1 % of requests fail",
+        what: "S3 is updated to another image without a lost object, and fewer than 5 % of the requests fail",
         images: image_sets::S3,
         runs: 3,
         medians: &[("failed_percent", 1.0)],
@@ -106,8 +106,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "s3-replace",
-        what: "a lost member is replaced with an empty drive and healed, no other is started again; its old server, back without \
-               coordinators, stores nothing",
+        what: "a lost S3 member is replaced and healed without restarting the others, and the old server stores nothing when it returns",
         hosts: 4,
         images: image_sets::S3,
         runs: 3,

@@ -16,7 +16,7 @@ use crate::writer::{CA, connections_of};
 
 pub const CONSOLE: Scenario = Scenario {
     name: "s3-console",
-    what: "the web console shows its login page through each proxy, and lets a declared user in and nobody else",
+    what: "MinIO's console is served through each proxy, accepts a declared user and rejects a wrong password",
     images: image_sets::S3,
     runs: 3,
     act: console,

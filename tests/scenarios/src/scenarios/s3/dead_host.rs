@@ -17,7 +17,7 @@ use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const COMPARED: Scenario = Scenario {
     name: "s3-dark-compared",
-    what: "a member's host loses power: writes and reads again within a second of *down*; the same with the others' agents stopped, so that nobody resets",
+    what: "S3 reads and writes resume after a host loses power, and the agents' connection resets shorten the write gap",
     images: image_sets::S3,
     runs: 3,
     medians: &[("writes_after_down_ms", 1_000.0), ("reads_after_down_ms", 1_000.0)],

@@ -16,7 +16,7 @@ use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const WIDE: Scenario = Scenario {
     name: "s3-wide",
-    what: "beside the usual service one with two drives on each host, versions of objects and a policy of one's own: a host lost under writes",
+    what: "an S3 service with two drives per host keeps object versions, enforces a custom policy and survives a host loss",
     images: image_sets::S3,
     runs: 3,
     act: wide,

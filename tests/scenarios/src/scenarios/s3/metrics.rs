@@ -17,7 +17,7 @@ use crate::suite::Scenario;
 
 pub const METRICS: Scenario = Scenario {
     name: "s3-metrics",
-    what: "metrics of S3 turned on under load, read where they may be and nowhere else, and turned off",
+    what: "S3's metrics are enabled under writes, and are readable in the monitoring network but not by clients",
     images: image_sets::S3,
     runs: 3,
     act: metrics,

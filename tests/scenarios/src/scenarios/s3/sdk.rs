@@ -16,7 +16,7 @@ use crate::writer::{CA, connections_of};
 
 pub const SDK: Scenario = Scenario {
     name: "s3-sdk",
-    what: "all members restarted one by one: few requests fail without retries, and a client with an SDK's default retries (boto3) sees no failed request",
+    what: "a rolling restart of S3 fails no request of boto3 with its default retries, and fewer than 5 % without retries",
     images: image_sets::S3,
     runs: 3,
     medians: &[("without_retries_failed_percent", 1.0)],

@@ -15,7 +15,7 @@ use crate::suite::Scenario;
 
 pub const AUDIT: Scenario = Scenario {
     name: "audit-exposure",
-    what: "`audit exposure` is clean; somebody listens on a host's public address: exit 1, host and port named; clean again without",
+    what: "`audit exposure` reports an undeclared listener with its host and port, and nothing on a clean platform",
     runs: 3,
     act: audit,
     ..Scenario::DEFAULT

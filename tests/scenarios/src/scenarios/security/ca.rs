@@ -21,7 +21,7 @@ use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const ALL_ENGINES: Scenario = Scenario {
     name: "all-engines-ca-rotate",
-    what: "the CA is rotated with every engine written to at once: nothing restarts, no session ends",
+    what: "rotating the CA under writes to every engine restarts no container, ends no agent session and loses no write",
     images: image_sets::ENGINES,
     runs: 3,
     act: all_engines,

@@ -23,14 +23,14 @@ use crate::writer::{judge_losses, trust};
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "certificates-renew",
-        what: "certificates that live for 90 s: every agent and coordinator renews its own again and again under writes, no session ends, no container restarts",
+        what: "agents and coordinators repeatedly renew certificates that last 90 s, without ending a session or restarting a container",
         runs: 3,
         act: renew,
         ..Scenario::DEFAULT
     },
     Scenario {
         name: "host-revoke",
-        what: "the key of a host with a replica is taken back: its agent is cut off within 2 s and for good, its containers run on; wiped, it joins and serves again",
+        what: "`host revoke` disconnects an agent within 2 s and keeps its key out while its containers run, and the wiped host can rejoin",
         runs: 3,
         act: revoke,
         ..Scenario::DEFAULT

@@ -21,7 +21,7 @@ use crate::suite::Scenario;
 
 pub const INSIDE: Scenario = Scenario {
     name: "inside",
-    what: "from inside of containers: no rights but the declared, no socket or disk of the host, no kernel setting, no core dump, no way out but the declared",
+    what: "containers run unprivileged, and apps reach no host socket, disk, kernel setting, metadata service or undeclared host port",
     runs: 3,
     act: inside,
     ..Scenario::DEFAULT

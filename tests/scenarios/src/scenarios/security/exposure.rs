@@ -24,7 +24,7 @@ use crate::suite::Scenario;
 
 pub const EXPOSURE: Scenario = Scenario {
     name: "exposure",
-    what: "from clients in every network, every port that anybody listens on and ports at random, at every member and host: only declared ones answer",
+    what: "a port scan of every member and host, from clients in four networks, finds exactly the declared ports",
     images: image_sets::ENGINES,
     runs: 3,
     medians: &[("wrong", 0.0)],

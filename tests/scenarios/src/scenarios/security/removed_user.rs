@@ -17,7 +17,7 @@ use crate::writer::{CA, Writer, judge_losses, trust};
 
 pub const POSTGRES: Scenario = Scenario {
     name: "postgres-user-left",
-    what: "a user taken out of the file is cut off and refused; back in the file, it goes on with all its rows",
+    what: "a PostgreSQL user that is removed from the spec loses access, and regains it with all of its rows when added again",
     runs: 3,
     act: of_postgres,
     ..Scenario::DEFAULT
@@ -25,7 +25,7 @@ pub const POSTGRES: Scenario = Scenario {
 
 pub const MARIADB: Scenario = Scenario {
     name: "mariadb-user-left",
-    what: "the same; and a table that Galera would not replicate is refused",
+    what: "a MariaDB user that is removed from the spec loses access but keeps its rows, and MyISAM tables are refused",
     images: image_sets::MARIADB,
     runs: 3,
     act: of_mariadb,

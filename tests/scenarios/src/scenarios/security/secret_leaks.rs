@@ -28,7 +28,7 @@ use crate::suite::Scenario;
 
 pub const CANARY: Scenario = Scenario {
     name: "canary-secrets",
-    what: "every password and key looked for in containers' settings, processes, logs, state, disks and answers: nowhere but where it must be",
+    what: "no password or key appears outside its own files: not in container settings, processes, logs, disks or CLI output",
     images: image_sets::ENGINES,
     runs: 3,
     medians: &[("found", 0.0)],

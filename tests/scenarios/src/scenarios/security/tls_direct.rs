@@ -30,7 +30,7 @@ const WATCH: Duration = Duration::from_secs(4);
 /// A cluster whose redirects know both ports: on a platform of its own.
 pub const CLUSTER: &[Scenario] = &[Scenario {
     name: "redis-tls-cluster",
-    what: "clients of a Valkey cluster check certificates, those of its redirects too; TLS becomes a must",
+    what: "a Valkey cluster's certificate is verified and rotated, and `tls: required` is enforced, without interrupting a connected client",
     images: &["valkey"],
     runs: 3,
     medians: &[("max_gap_ms", 500.0)],

@@ -40,7 +40,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "true-health",
-        what: "an unusable floating address, flushed firewall rules, warnings, less memory than Redis holds, and health before any report",
+        what: "health is reported correctly for an unusable floating address, flushed firewall rules, warnings, too little memory for Redis and missing reports",
         images: &["mariadb-11", "redis-8", "traefik"],
         act: health::run,
         ..Scenario::DEFAULT
@@ -69,7 +69,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "site-dns",
-        what: "the same site survives them behind managed DNS records with a TTL of 5 s",
+        what: "imported WordPress and SQLite apps behind managed DNS records with a TTL of 5 s survive the loss of each host, and a partition",
         images: &["mariadb-11", "traefik", "wordpress"],
         medians: &[("longest_gap_s", 20.0)],
         act: imported::by_dns,

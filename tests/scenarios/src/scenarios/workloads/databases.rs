@@ -15,7 +15,7 @@ use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "database-work",
-    what: "a database is moved in through a failover, masked clones are refreshed, a migration is rehearsed, and `muster top` finds the slow query",
+    what: "a database is imported during a failover, masked clones are refreshed, a migration is rehearsed, and `muster top` finds the slow query",
     images: &["backup", "backup-postgres-17", "backup-mariadb-11", "mariadb-11", "postgres"],
     effect: Effect::Spends,
     act: run,

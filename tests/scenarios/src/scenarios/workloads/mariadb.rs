@@ -15,7 +15,7 @@ use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "mariadb-owner",
-    what: "an owner's rights, time zones, collations, the read port and a full server on MariaDB 11.8, and the guide to moving in",
+    what: "on MariaDB 11.8, an owner's privileges, time zones, collations, the read port, connection limits and the migration guide work",
     images: &["mariadb-11"],
     act: run,
     ..Scenario::DEFAULT

@@ -14,7 +14,7 @@ use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "postgres-owner",
-    what: "an owner's rights, locales, extensions and parallel joins on PostgreSQL 17, and the guide to moving in",
+    what: "on PostgreSQL 17, an owner's privileges, locales, extensions, parallel joins and the migration guide work",
     images: &["haproxy"],
     act: run,
     ..Scenario::DEFAULT

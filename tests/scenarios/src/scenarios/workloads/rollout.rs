@@ -16,7 +16,7 @@ use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "rejected-settings",
-    what: "a rejected setting touches no member, one that fails later is taken back, and failing containers show why",
+    what: "a rejected setting touches no member, one that fails later is rolled back, and failing containers show the cause",
     images: &["mariadb-11", "redis-next"],
     act: run,
     ..Scenario::DEFAULT

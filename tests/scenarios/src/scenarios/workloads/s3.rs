@@ -18,7 +18,7 @@ use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "s3-owner",
-    what: "a public bucket, the requests of boto3, rclone, restic and a registry, and the guide to moving in",
+    what: "a public bucket, the requests of boto3, rclone, restic and a registry, and the migration guide work on S3",
     images: &["minio", "traefik"],
     effect: Effect::Spends,
     act: run,

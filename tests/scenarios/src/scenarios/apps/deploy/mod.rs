@@ -27,7 +27,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "deploy-small-disk",
-        what: "deploys that together exceed Docker's disk all succeed, and the previous version can still return",
+        what: "deploys that together exceed Docker's disk all succeed, and the previous version remains available for a rollback",
         hosts: 1,
         effect: Effect::Spends,
         act: small_disk,

@@ -45,7 +45,7 @@ pub const DEPLOYS: Scenario = Scenario {
 
 pub const DOCTOR: Scenario = Scenario {
     name: "tutorial-doctor",
-    what: "`muster doctor` names what the tutorial leaves out, and its bundle has no planted secret, with or without a quorum",
+    what: "`muster doctor` reports what the tutorial leaves out, and its support bundle has no test secret, with or without a quorum",
     act: |platform| with_app(platform, doctor),
     ..TUTORIAL
 };

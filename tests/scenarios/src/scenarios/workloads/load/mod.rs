@@ -24,7 +24,7 @@ use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const PGBENCH: &[Scenario] = &[Scenario {
     name: "pgbench-load",
-    what: "pgbench on 2 GB for 10 minutes, through a replica's replacement and a rolling update",
+    what: "pgbench runs on 2 GB for 10 minutes, through a replica's replacement and a rolling update",
     effect: Effect::Spends,
     act: |platform| run(platform, &pgbench::PGBENCH),
     ..Scenario::DEFAULT
@@ -32,7 +32,7 @@ pub const PGBENCH: &[Scenario] = &[Scenario {
 
 pub const SYSBENCH: &[Scenario] = &[Scenario {
     name: "sysbench-load",
-    what: "sysbench on Galera for 10 minutes, through a member's replacement and a rolling update",
+    what: "sysbench runs on Galera for 10 minutes, through a member's replacement and a rolling update",
     images: &["mariadb-11"],
     effect: Effect::Spends,
     act: |platform| run(platform, &sysbench::SYSBENCH),

@@ -19,7 +19,7 @@ use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "redis-workloads",
-    what: "Redis 8: users' commands, parameters, long scripts, client limits, cluster TLS and the guide to moving in",
+    what: "on Redis 8, users' commands, parameters, long scripts, client limits, cluster TLS and the migration guide work",
     images: &["redis", "redis-8"],
     effect: Effect::Spends,
     act: run,
