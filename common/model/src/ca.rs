@@ -1,9 +1,9 @@
-//! How those who trust the platform's CAs say which ones they have.
+//! The fingerprint by which agents and coordinators report which CAs they trust.
 
 use sha2::{Digest, Sha256};
 
-/// Tells one set of CA certificates (PEM, in their order) from another: the beginning of its SHA-256, hex. Whoever has the
-/// set that its coordinators have has followed every rotation.
+/// The fingerprint of an ordered list of CA certificates (PEM): a prefix of its SHA-256, in hex. A client with the same
+/// fingerprint as the coordinators is up to date with CA rotations.
 #[must_use]
 pub fn mark(pem: &str) -> String {
     let mut sum = Sha256::new();

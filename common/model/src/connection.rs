@@ -11,7 +11,7 @@ use crate::view::ConnView;
 /// The agent feature that carries tunnels.
 pub const TUNNEL_FEATURE: &str = "tunnels";
 
-/// A single-host connection.
+/// The parameters of a connection to a single host name or address.
 #[derive(Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ConnectionView {
     /// Values by part: `url`, `host`, `port` and so on.
@@ -23,20 +23,20 @@ pub struct ConnectionView {
 /// All ways to connect to a service.
 #[derive(Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ConnDetails {
-    /// The service's kind.
+    /// The kind of service, such as `postgres`.
     pub kind: Name,
-    /// The strings with the addresses of all proxies.
+    /// The connection strings that list the addresses of all proxies.
     pub endpoints: Vec<ConnView>,
-    /// By the service's name, inside the platform.
+    /// The connection by the service's name, for clients inside the platform.
     pub by_name: Option<ConnectionView>,
-    /// Through the published port: one for each name or host.
+    /// The connections through the published port, one for each name or host.
     pub published: Vec<ConnectionView>,
 }
 
 /// A tunnel that was opened.
 #[derive(Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct TunnelView {
-    /// The service's kind.
+    /// The kind of service, such as `postgres`.
     pub kind: Name,
     /// The port of the service.
     pub port: u16,

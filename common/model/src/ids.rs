@@ -17,7 +17,7 @@ pub const NAME_LEN_MAX: usize = 63;
     "`{value}` is not a name: use 1 to 63 characters (a-z, 0-9, `-`), starting and ending with a letter or digit"
 )]
 pub struct NameError {
-    /// The refused text, cut to 80 characters.
+    /// The rejected text, truncated to 80 characters.
     pub value: String,
 }
 
@@ -120,27 +120,27 @@ macro_rules! counter {
 }
 
 counter!(
-    /// One incarnation in a slot; never reused, never moved.
+    /// The ID of a member. IDs are never reused, and a member never moves to another slot or host.
     MemberId
 );
 counter!(
-    /// Version of a service's spec; grows by one at each change.
+    /// The version of a service's spec. Each change increments it.
     Revision
 );
 counter!(
-    /// Position in the replicated log; also the version on which a decision was taken.
+    /// A position in the Raft log, which also identifies a version of the platform's state.
     LogIndex
 );
 counter!(
-    /// An operation, in order of creation.
+    /// The ID of an operation, assigned in order of creation.
     OperationId
 );
 counter!(
-    /// A task in a host plan: done once, answered once.
+    /// The ID of a task in a host plan. A task runs at most once.
     TaskId
 );
 
-/// One host, by its key: the first 16 hex digits of the SHA-256 of its public key. Never its name or address.
+/// The ID of a host: the first 16 hex digits of the SHA-256 of its public key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct HostId(Arc<str>);
@@ -188,15 +188,15 @@ impl fmt::Debug for HostId {
     }
 }
 
-/// One run of an agent process on one boot of its host; random text, at most 64 characters.
+/// Identifies one run of an agent process: random text of at most 64 characters.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct BootId(pub String);
 
-/// Age of a host plan. A recovered control plane has a higher incarnation; the counter grows with each change.
+/// The version of a host plan, ordered by incarnation and then by counter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Generation {
-    /// How often the control plane was recovered from a disaster.
+    /// Increases with each disaster recovery of the control plane.
     pub incarnation: u64,
     /// Grows by one with each change of the host's plan.
     pub counter: u64,
@@ -216,12 +216,12 @@ impl fmt::Display for Generation {
     }
 }
 
-/// A stable position in a service, written `service/index`, first index 1.
+/// A stable position in a service, written `service/index`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema, Serialize, Deserialize)]
 pub struct Slot {
-    /// The service.
+    /// The name of the service.
     pub service: Name,
-    /// The position, from 1.
+    /// The position in the service, starting at 1.
     pub index: u32,
 }
 
@@ -241,7 +241,7 @@ impl FromStr for Slot {
     }
 }
 
-/// What a host may call its zone, and write into its labels.
+/// Whether the text is valid as a host's zone, or as the key or value of a label.
 #[must_use]
 pub fn is_label(text: &str) -> bool {
     !text.is_empty() && text.len() <= 63 && text.chars().all(|c| c.is_ascii_graphic())

@@ -1,4 +1,4 @@
-//! Images on hosts, and on their way there.
+//! The images on hosts, and their distribution.
 
 pub mod build;
 pub mod layers;
@@ -22,31 +22,31 @@ pub const DEPLOY_REGISTRY: &str = "deploy.invalid";
 
 /// Largest archive in bytes.
 pub const IMAGE_MAX: u64 = 16 << 30;
-/// Bytes of one part of it on the wire.
+/// The chunk size of an archive transfer, in bytes.
 pub const IMAGE_PART: usize = 256 * 1024;
-/// Images in one archive, and ids of all of them.
+/// The maximum number of image names, and of image IDs, in one archive.
 pub const IMAGE_NAMES_MAX: usize = 32;
 
-/// Arguments of one build.
+/// The maximum number of arguments of one build.
 const BUILD_ARGUMENTS_MAX: usize = 32;
 
-/// How far a host is with an image that is pushed.
+/// The progress of an image push on one host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PushState {
-    /// Its agent has not said yet whether it has it.
+    /// The agent has not yet reported whether the host has the image.
     Asked,
-    /// It does not have it, and waits for its turn.
+    /// The host lacks the image and is queued for the transfer.
     Wanted,
-    /// It fetches it.
+    /// The host is downloading the archive.
     Receiving,
-    /// It has all of it, and the engine takes it in.
+    /// Docker is loading the downloaded archive.
     Loading,
-    /// It had it before.
+    /// The host already had the image.
     Had,
-    /// It has it now.
+    /// The image was loaded on the host.
     Loaded,
-    /// It does not get it.
+    /// The push to the host failed.
     Failed,
 }
 
@@ -55,13 +55,13 @@ impl PushState {
     pub const ALL: [Self; 7] =
         [Self::Asked, Self::Wanted, Self::Receiving, Self::Loading, Self::Had, Self::Loaded, Self::Failed];
 
-    /// Nothing more happens.
+    /// Whether the push has ended for the host.
     #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(self, Self::Had | Self::Loaded | Self::Failed)
     }
 
-    /// On the wire and for people.
+    /// The name used on the wire and in output.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -96,50 +96,50 @@ impl FromStr for PushState {
 pub struct PushView {
     /// SHA-256 of the archive, hex.
     pub sha256: String,
-    /// `name:tag` of what is in it.
+    /// The images in the archive, as `name:tag`.
     pub names: Vec<String>,
-    /// Bytes of the archive.
+    /// The size of the archive, in bytes.
     pub bytes: u64,
-    /// Bytes that the coordinator has.
+    /// The number of bytes that the coordinator has received.
     pub received: u64,
-    /// Hosts that it is meant for.
+    /// The target hosts of the push.
     pub hosts: Vec<PushHostView>,
 }
 
-/// One host of a push.
+/// The status of an image push on one host.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct PushHostView {
-    /// The host.
+    /// The name of the host.
     pub host: Name,
-    /// How far it is.
+    /// The progress of the push on this host.
     pub state: PushState,
-    /// Bytes of the archive that it has asked for so far.
+    /// The number of bytes that the host has requested so far.
     pub bytes: u64,
-    /// Why it failed.
+    /// The error message, if the push failed.
     pub text: String,
 }
 
 /// An image of the platform on a host.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HeldImage {
-    /// `name:tag`, or `name@recipe`.
+    /// The image's name, as `name:tag` or `name@recipe`.
     pub name: String,
-    /// The engine's id.
+    /// Docker's ID of the image.
     pub id: String,
-    /// Size in bytes, as the engine counts it: layers that images share are counted with each.
+    /// The size in bytes, as Docker reports it. Shared layers count towards each image.
     pub bytes: u64,
-    /// A member here runs it, or ran it before its newest revision.
+    /// Whether a member on the host runs the image, or ran it before its newest revision.
     pub needed: bool,
 }
 
 /// Images of the platform on one host.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HostImagesView {
-    /// The host.
+    /// The name of the host.
     pub host: Name,
-    /// Absent = its agent is not connected, or has not said yet.
+    /// The host's images; absent if its agent is disconnected or has not reported them yet.
     pub images: Option<Vec<HeldImage>>,
-    /// Its available memory, by which a host is chosen for a build. Absent if its agent did not report it.
+    /// The host's available memory in MiB, used to choose a build host; absent if it was not reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub free_memory_mib: Option<u32>,
 }
@@ -151,13 +151,13 @@ pub fn supply_command(image: &str) -> String {
         .map_or_else(|| format!("muster image push {image}"), |app| format!("muster deploy {app}"))
 }
 
-/// A digest in lower-case hex: 64 digits.
+/// Whether the text is a SHA-256 digest: 64 lower-case hex digits.
 #[must_use]
 pub fn is_digest(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// A name or an id of an image that can go into a path of the engine's API.
+/// Whether the text is an image name or ID that is safe in a path of the Docker API.
 #[must_use]
 pub fn is_image_name(text: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-:/@".contains(c);
@@ -196,7 +196,7 @@ pub fn check_build_arguments<'a>(
     Ok(())
 }
 
-/// On images: `name@recipe`; on containers: what they were made of.
+/// The Docker label with an image's `name@recipe`. On a container, it names the image.
 pub const LABEL_IMAGE: &str = "muster.image";
 
 #[cfg(test)]

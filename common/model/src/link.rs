@@ -1,4 +1,4 @@
-//! What hosts measure of the mesh between them, and how that is shown.
+//! Measurements of the mesh between hosts, and their views.
 
 use std::net::Ipv4Addr;
 
@@ -8,22 +8,22 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{HostId, Name};
 use crate::time::Timestamp;
 
-/// The way from a host to another one, through the mesh, as the host itself measured it.
+/// One host's measurement of its mesh link to another host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     /// The other host.
     pub to: HostId,
     /// Its address in the mesh.
     pub address: Ipv4Addr,
-    /// Small echoes asked for in the last round, and answered.
+    /// The number of small echo requests in the last round.
     pub asked: u32,
-    /// Answers among them.
+    /// The number of replies to those requests.
     pub answered: u32,
-    /// Median time until an answer, microseconds; absent = no answer.
+    /// The median round-trip time in microseconds; `None` without a reply.
     pub round_trip_us: Option<u64>,
-    /// Largest packet that was answered whole, bytes with the IP header; absent = none, or not tried.
+    /// The largest packet that passed unfragmented, in bytes with the IP header; `None` if none passed or none was sent.
     pub packet: Option<u16>,
-    /// Seconds since the last handshake of the tunnel; absent = never.
+    /// Seconds since the last WireGuard handshake, if there was one.
     pub handshake_s: Option<u64>,
 }
 
@@ -43,7 +43,7 @@ pub struct Links {
 }
 
 impl Links {
-    /// What is the same in two rounds while nothing changes.
+    /// A copy without timings, so that two rounds compare equal unless connectivity changed.
     #[must_use]
     pub fn without_times(&self) -> Self {
         let mut same = self.clone();
@@ -56,41 +56,41 @@ impl Links {
     }
 }
 
-/// A cell of the matrix.
+/// The mesh connectivity from one host to another.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CellView {
-    /// Who measured.
+    /// The host that sent the echo requests.
     pub from: Name,
-    /// The other end.
+    /// The host that the echo requests were sent to.
     pub to: Name,
-    /// Median time until an answer, microseconds; absent = no answer.
+    /// The median round-trip time in microseconds; absent without a reply.
     pub round_trip_us: Option<u64>,
-    /// Largest packet that was answered whole, bytes; absent = none.
+    /// The largest packet that passed unfragmented, in bytes; absent if none did.
     pub packet: Option<u16>,
-    /// What is wrong, with the remedy; empty = nothing.
+    /// The link's problem and how to fix it; empty if the link works.
     pub wrong: String,
 }
 
-/// The whole matrix.
+/// The mesh connectivity between all hosts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct NetView {
-    /// Every ordered pair of hosts.
+    /// One measurement for each ordered pair of hosts.
     pub cells: Vec<CellView>,
-    /// What is wrong with a host rather than with a pair, with the remedy.
+    /// The network problems that concern a single host.
     pub hosts: Vec<HostWrong>,
 }
 
-/// Something wrong with a host's network.
+/// A network problem of one host.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HostWrong {
-    /// The host.
+    /// The name of the host.
     pub host: Name,
-    /// What, and the remedy.
+    /// The problem and how to fix it.
     pub wrong: String,
 }
 
 impl NetView {
-    /// Nothing is wrong.
+    /// Whether no host and no link has a problem.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.hosts.is_empty() && self.cells.iter().all(|cell| cell.wrong.is_empty())

@@ -1,4 +1,4 @@
-//! The private network as one host must have it: mesh, networks, blocks, who may reach which port.
+//! The network configuration of one host: mesh, networks, address blocks and firewall rules.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{HostId, Name};
 use crate::spec::Egress;
 
-/// What one host must have.
+/// The desired network configuration of one host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostNetwork {
     /// The mesh; absent while the platform has one host.
@@ -18,11 +18,11 @@ pub struct HostNetwork {
     /// The networks that members of this host join.
     #[serde(default)]
     pub networks: Vec<NetworkPlan>,
-    /// Every port of this host's members that somebody may reach. Nothing else is reachable.
+    /// The reachable ports of this host's members. All other ports are blocked.
     #[serde(default)]
     pub rules: Vec<PortRule>,
-    /// Addresses of members that are shut out: nothing passes between them and this host's members, on open connections
-    /// either.
+    /// The addresses of fenced members. All traffic between them and this host's members is blocked, including that of
+    /// established connections.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shut_out: Vec<Ipv4Addr>,
     /// How members reach the public ports of gateways.
@@ -73,7 +73,7 @@ pub struct NetworkPlan {
     pub blocks: Vec<Ipv4Net>,
     /// Blocks of other hosts, reached through the mesh.
     pub remote: Vec<Ipv4Net>,
-    /// MTU in bytes; fixed when the network is made.
+    /// The MTU in bytes, fixed when the network is created.
     pub mtu: u16,
     /// Whether its members may reach the internet.
     pub egress: Egress,
@@ -83,10 +83,10 @@ pub struct NetworkPlan {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
-    /// TCP.
+    /// The port uses TCP.
     #[default]
     Tcp,
-    /// UDP.
+    /// The port uses UDP.
     Udp,
 }
 
@@ -94,11 +94,11 @@ pub enum Protocol {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Audience {
-    /// Members of the service, of its child services and of its parent, and the agents of their hosts.
+    /// Reachable by the members of the service, of its child services and of its parent, and by the agents of their hosts.
     Members,
-    /// Every member of the networks that the service joins, and the agents of their hosts.
+    /// Reachable by every member of the service's networks, and by the agents of their hosts.
     Network,
-    /// Published on a stated address of the host.
+    /// Published on a given address of the host.
     Public,
 }
 

@@ -1,4 +1,4 @@
-//! What agents see and say: written by agents, read by the coordinator's leader.
+//! The reports that agents send to the leader.
 
 mod encryption;
 mod failure;
@@ -24,35 +24,34 @@ use crate::time::Timestamp;
 /// Code of the condition that a host still runs members of the platform that it belonged to before.
 pub const FOUND_MEMBERS: &str = "found-members";
 
-/// Codes of the conditions that a host's disk is more than 85 % full (nothing new is placed there), and that it is full
-/// (nothing new is started there).
+/// The host condition of a disk that is more than 85 % full. No new member is placed on the host.
 pub const DISK_NEARLY_FULL: &str = "disk-nearly-full";
-/// See [`DISK_NEARLY_FULL`].
+/// The host condition of a full disk. Nothing new is started on the host.
 pub const DISK_FULL: &str = "disk-full";
 /// The code of the host condition that a trial container has failed.
 pub const TRIAL_FAILED: &str = "container-trial";
 
-/// What an agent says of its host: complete each time, sent on change.
+/// An agent's complete report on its host, sent whenever it changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     /// The agent's run.
     pub boot: BootId,
-    /// The plan that it acts on; zero = none yet.
+    /// The generation of the plan in effect; zero before the first plan.
     pub generation: Generation,
     /// The Docker Engine.
     pub engine: EngineStatus,
     /// The host.
     pub facts: HostFacts,
-    /// Every member of the plan, and every other container of ours that is still there.
+    /// Every member of the plan, and every other container of the platform that still exists.
     pub members: Vec<MemberStatus>,
-    /// Answers to tasks of the present plan.
+    /// The results of the current plan's tasks.
     pub answers: Vec<TaskAnswer>,
-    /// What an operator should know.
+    /// Problems of the host.
     pub conditions: Vec<Condition>,
-    /// Images of the platform that are here; absent = not looked yet.
+    /// The platform's images on the host; `None` until they have been listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub images: Option<Vec<HeldImage>>,
-    /// The way to the other hosts; absent = not measured yet, or no mesh.
+    /// The mesh links to the other hosts; `None` before the first measurement, or without a mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub links: Option<Links>,
     /// Its part in the copies of volumes.
@@ -63,38 +62,38 @@ pub struct Report {
 /// The Docker Engine as the agent sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EngineStatus {
-    /// Answers within its deadline.
+    /// Whether Docker responds within the deadline.
     pub answering: bool,
-    /// Since when this is so.
+    /// When `answering` last changed.
     pub since: Timestamp,
     /// Engine and API version.
     pub version: String,
 }
 
-/// Size and addresses of a host.
+/// The resources, addresses and capabilities that a host's agent reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HostFacts {
     /// Version of the agent.
     pub agent_version: String,
-    /// CPU in thousandths of a core.
+    /// The host's CPU capacity, in thousandths of a core.
     pub cpu_millis: u64,
-    /// Memory in bytes.
+    /// The host's total memory, in bytes.
     pub memory_bytes: u64,
-    /// Disk of the agent's root, bytes.
+    /// The size of the file system with the agent's data directory, in bytes.
     pub disk_bytes: u64,
-    /// Free there, in steps of 1 %.
+    /// The free space on the file system with the agent's data directory, in percent.
     pub disk_free_percent: u8,
-    /// WireGuard public key, base64.
+    /// The host's WireGuard public key, in Base64.
     pub mesh_key: String,
-    /// Images of ours: `name@recipe` labels and tags.
+    /// The platform's images on the host, as tags and `name@recipe` labels.
     pub images: Vec<String>,
-    /// Addresses that its packet filter shuts out, as its plan says.
+    /// The addresses of fenced members that the host's firewall blocks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shut_out: Vec<Ipv4Addr>,
-    /// The floating addresses that it has.
+    /// The floating addresses that are configured on the host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub floating: Vec<Ipv4Addr>,
-    /// Its public IPv6 addresses, the lowest first. Only in state format 5.
+    /// The host's public IPv6 addresses, in ascending order. Only in state format 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ipv6: Vec<Ipv6Addr>,
     /// CPU architecture in Docker's spelling, such as `amd64`; empty for agents before 0.2.0.
@@ -103,22 +102,23 @@ pub struct HostFacts {
     /// Whether the members' data is encrypted at rest.
     #[serde(default, skip_serializing_if = "Encryption::is_unknown")]
     pub encryption: Encryption,
-    /// Optional abilities of the agent.
+    /// The optional features that the agent supports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub features: Vec<String>,
-    /// The data directories that it keeps without using them, the newest first.
+    /// The quarantined data directories on the host, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quarantine: Vec<crate::plan::Quarantined>,
-    /// The volumes that its members have but do not mount. Only in state format 5.
+    /// The volumes that the host's members have but do not mount. Only in state format 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmounted: Vec<crate::plan::UnmountedVolume>,
-    /// The first 20 digits of the fingerprint of each image that it has; absent if unknown. Only in state format 5.
+    /// The first 20 digits of the fingerprint of each image on the host; absent if unknown. Only in state format 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fingerprints: Option<Vec<String>>,
-    /// The builds of its images, by those digits of each fingerprint and digest; Muster's own also by name. Only in state format 5.
+    /// The builds of the host's images, by the first 20 digits of each fingerprint and digest; Muster's own also by name.
+    /// Only in state format 5.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub builds: BTreeMap<String, crate::image::query::Build>,
-    /// Its pending package updates; absent without apt. Only in state format 5.
+    /// The host's pending package updates; absent without apt. Only in state format 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub packages: Option<crate::packages::HostPackages>,
 }
@@ -131,32 +131,32 @@ impl HostFacts {
     }
 }
 
-/// One member as its host has it.
+/// The status of one member, as its agent reports it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberStatus {
     /// Its number.
     pub member: MemberId,
     /// Its slot.
     pub slot: Slot,
-    /// Revision of the container that is there.
+    /// The revision of the existing container.
     pub revision: Revision,
-    /// [`crate::plan::Rendered::container_hash`] of the container that is there; empty = none.
+    /// [`crate::plan::Rendered::container_hash`] of the existing container; empty if there is none.
     pub container_hash: String,
     /// Its container.
     pub state: ContainerState,
-    /// Restarts that the agent made by itself since the container was created.
+    /// The number of automatic restarts since the container was created.
     pub restarts: u32,
-    /// Restarts asked for by the plan that were carried out.
+    /// The value of [`crate::plan::MemberPlan::restarts`] that has been carried out.
     pub restarts_done: u64,
-    /// Times that it handed its leading role over after a stop, since the agent began.
+    /// How often the agent has released the member's primary role after a stop, since the agent started.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub releases: u32,
     /// The engine's own system id, once known.
     pub system_id: Option<String>,
-    /// The guard that does not let it be stopped for a restart or a new container now.
+    /// The name of the guard that currently blocks a stop for a restart or a new container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
-    /// Why the container that is to follow the running one cannot be made; the running one is kept meanwhile.
+    /// Why the replacement container cannot be created. The running one is kept meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor: Option<Refusal>,
     /// For a member with [`crate::plan::ContainerOptions::run_once`]: its latest run, once that has ended. It is reported until
@@ -253,13 +253,13 @@ const fn is_zero(count: &u32) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ContainerState {
-    /// A step is under way, or the engine does not answer.
+    /// A step is in progress, or Docker does not respond.
     Unknown,
     /// No container.
     Absent,
-    /// There, not running, confirmed by the engine.
+    /// Docker confirms that the container exists and is not running.
     Stopped {
-        /// Exit code; absent = never started.
+        /// The exit code; `None` if the container never started.
         code: Option<i64>,
     },
     /// Running.
@@ -296,17 +296,17 @@ pub enum Refusal {
         /// Its name.
         name: String,
     },
-    /// It failed too often; next try at this time.
+    /// The container failed repeatedly, and its next start is delayed.
     BackingOff {
         /// When.
         until: Timestamp,
     },
-    /// A drill holds it back until this time.
+    /// A drill delays the start.
     Held {
         /// When.
         until: Timestamp,
     },
-    /// Its guard did not hold; asked again at this time.
+    /// A guard failed, and is checked again at `until`.
     Guard {
         /// What the guard protects.
         name: String,
@@ -332,14 +332,14 @@ pub enum Refusal {
         /// What is wrong.
         problem: String,
     },
-    /// The engine refused.
+    /// Docker returned an error.
     Engine {
         /// Its message.
         message: String,
     },
 }
 
-/// One answer to one probe.
+/// The result of one run of a probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeResult {
     /// The probe.
@@ -352,10 +352,10 @@ pub struct ProbeResult {
     pub answer: Answer,
 }
 
-/// What came back.
+/// The response to a probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
-    /// HTTP 2xx, exit code 0, connected, a row.
+    /// Whether it succeeded: HTTP 2xx, exit code 0, a connection or a row.
     pub ok: bool,
     /// HTTP status or exit code.
     pub code: Option<i32>,
@@ -363,7 +363,7 @@ pub struct Answer {
     pub body: String,
 }
 
-/// The one answer to a task.
+/// The result of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskAnswer {
     /// The task.
@@ -380,12 +380,12 @@ pub struct TaskAnswer {
 pub enum TaskOutcome {
     /// Done.
     Done {
-        /// The answer, at most [`crate::plan::ANSWER_LEN_MAX`] bytes.
+        /// The output, at most [`crate::plan::ANSWER_LEN_MAX`] bytes.
         answer: String,
     },
-    /// A guard did not hold; nothing was done.
+    /// A guard failed, so the task did not run.
     Refused {
-        /// Which, and what it saw.
+        /// The guard and the response that it rejected.
         why: String,
     },
     /// Tried and failed, or timed out.
@@ -393,7 +393,7 @@ pub enum TaskOutcome {
         /// Why.
         why: String,
     },
-    /// The agent went away while it ran; whether it took effect is not known.
+    /// The agent stopped during the task, which may or may not have taken effect.
     Interrupted,
 }
 
@@ -407,11 +407,11 @@ impl fmt::Display for TaskOutcome {
     }
 }
 
-/// Something about a host that an operator should know.
+/// A problem of a host, as its agent reports it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, JsonSchema, Serialize, Deserialize)]
 pub struct Condition {
-    /// Stable short name, for example `disk-full`, `nft-flushed`, `foreign-plan`.
+    /// The stable code of the problem, such as `disk-full`, `nft-flushed` or `foreign-plan`.
     pub code: String,
-    /// One sentence with the remedy.
+    /// The problem and how to fix it.
     pub text: String,
 }

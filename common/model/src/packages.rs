@@ -29,7 +29,7 @@ pub struct PackageChange {
 pub struct HostPackages {
     /// The number of packages with a pending security update.
     pub security: usize,
-    /// An installed update takes effect only after a reboot.
+    /// Whether an installed update requires a reboot.
     pub reboot: bool,
     /// Since when security updates or a reboot have been pending.
     pub since: Option<Timestamp>,

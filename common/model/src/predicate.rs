@@ -1,4 +1,4 @@
-//! Whether an answer fulfils a guard's condition. Pure, and the same for agents and the simulator.
+//! Evaluates a guard's condition. Shared by the agent and the simulator.
 
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use crate::observed::Answer;
 use crate::plan::Predicate;
 
 impl Predicate {
-    /// Whether `answer` fulfils the condition. What cannot be read does not.
+    /// Whether the response meets the condition. A body that is not JSON is treated as `null`.
     #[must_use]
     pub fn holds(&self, answer: &Answer) -> bool {
         let body = serde_json::from_str(&answer.body).unwrap_or(Value::Null);

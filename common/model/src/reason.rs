@@ -15,7 +15,7 @@ use crate::compat;
 /// The code of a reason that Muster 0.1 stored or sent as plain text.
 pub const UNTYPED: &str = "untyped";
 
-/// What a reason means to the code that reacts to it.
+/// A machine-readable condition of an event or of an operation's step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Signal {

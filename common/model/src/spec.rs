@@ -1,7 +1,7 @@
-//! What operators write, after parsing: the platform, its networks and services.
+//! The parsed spec: the platform, its networks and its services.
 //!
-//! Fields that only one kind knows stay in [`ServiceSpec::settings`]; the kind's folder gives them types. So a new
-//! kind touches no file here. Reading YAML, with line and column, is `muster-spec`'s work.
+//! Kind-specific fields stay untyped in [`ServiceSpec::settings`], so adding a kind changes nothing here. `muster-spec`
+//! parses the YAML and tracks source positions.
 
 mod backup;
 mod build;
@@ -41,17 +41,17 @@ pub const SPEC_FORMAT: u32 = 1;
 #[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlatformSpec {
-    /// Format of the file, see [`SPEC_FORMAT`].
+    /// The version of the spec file format. Must be 1.
     pub muster: u32,
     /// Name of the platform; must be the one given at `muster-coordinator init`.
     pub platform: Name,
-    /// How fast a silent host counts as down.
+    /// How quickly a host without heartbeats is declared down.
     #[serde(default)]
     pub detection: Detection,
     /// The encrypted mesh between hosts.
     #[serde(default)]
     pub mesh: MeshSpec,
-    /// Networks beside, or instead of the subnets of, the default ones.
+    /// Additional networks, and overrides of the default networks, by name.
     #[serde(default)]
     pub networks: BTreeMap<Name, NetworkSpec>,
     /// Where images come from, and how Muster's own are built.
@@ -111,7 +111,7 @@ impl ImageSettings {
     }
 }
 
-/// Preset of how long a host may be silent before it counts as down.
+/// How long a host may miss heartbeats before it is declared down.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Detection {
@@ -140,10 +140,10 @@ impl Detection {
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MeshSpec {
-    /// One address of this subnet for each host.
+    /// The subnet from which each host gets its mesh address.
     #[schemars(with = "String")]
     pub subnet: Ipv4Net,
-    /// UDP port on every host.
+    /// The UDP port of WireGuard on every host.
     pub port: u16,
     /// MTU in bytes of the mesh and of every container interface.
     pub mtu: u16,
@@ -159,10 +159,10 @@ impl Default for MeshSpec {
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkSpec {
-    /// The whole network, the same on every host.
+    /// The network's subnet, which spans all hosts.
     #[schemars(with = "String")]
     pub subnet: Ipv4Net,
-    /// Whether members may open connections to the internet. A default network keeps its own answer unless another one is written.
+    /// Whether members may connect to the internet. If omitted, a default network keeps its default.
     #[serde(default)]
     pub egress: Egress,
 }
@@ -171,14 +171,14 @@ pub struct NetworkSpec {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Egress {
-    /// NATed through the host.
+    /// Outbound connections are allowed, with NAT on the host.
     Allow,
-    /// Dropped.
+    /// Outbound connections are dropped.
     #[default]
     Deny,
 }
 
-/// The networks that exist without being written: name, subnet, egress.
+/// The predefined networks: name, subnet and egress.
 pub const DEFAULT_NETWORKS: [(&str, [u8; 4], Egress); 6] = [
     ("proxy", [172, 30, 0, 0], Egress::Allow),
     ("dbnet", [172, 31, 10, 0], Egress::Deny),
@@ -198,22 +198,22 @@ impl NetworkSpec {
 }
 
 impl PlatformSpec {
-    /// The network of this name, written or default.
+    /// The network of this name, from the spec or else from the defaults.
     #[must_use]
     pub fn network(&self, name: &Name) -> Option<NetworkSpec> {
         self.networks.get(name).cloned().or_else(|| NetworkSpec::default_of(name))
     }
 }
 
-/// One service as written. Unknown fields land in `settings` and are judged by the kind.
+/// The definition of one service. Its kind determines which further fields it accepts.
 #[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct ServiceSpec {
-    /// `postgres`, `app`, ...
+    /// The kind of service, such as `postgres` or `app`.
     pub kind: Name,
-    /// Where its members may run.
+    /// The hosts on which the service's members may run.
     #[serde(default)]
     pub place: PlaceSpec,
-    /// Loss that writes must survive; an unsatisfiable demand is refused.
+    /// The failure that writes must survive. The spec is rejected if that is impossible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survive: Option<FailureDomain>,
     /// Limits of each member's container.
@@ -225,16 +225,18 @@ pub struct ServiceSpec {
     /// How long a member's host may be down before the member is replaced on another host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replace_after: Option<Span>,
-    /// `false` keeps Muster from restarting its hung members, and from fencing those on a host with a disk or network fault.
+    /// `false` keeps Muster from restarting the service's hung members, and from fencing those on a host with a disk or
+    /// network fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_repair: Option<bool>,
-    /// The name that this service had before. It brings no data along, and is refused while a service of that name exists.
+    /// The previous name of the service. No data is carried over, and the field is rejected while a service of that name
+    /// exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renamed_from: Option<Name>,
     /// The HTTP requests that the gateway sends to this service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<RouteSpec>,
-    /// `false` excludes it from the platform's backups; a mapping replaces some of their settings.
+    /// `false` excludes the service from the platform's backups; a mapping overrides some of their settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<ServiceBackup>,
     /// The codes of the corrections that `muster update` accepted. Operators do not write it. Only in state
@@ -242,7 +244,7 @@ pub struct ServiceSpec {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[schemars(skip)]
     pub corrections: BTreeSet<String>,
-    /// Everything else, typed by the kind.
+    /// The remaining fields, which the kind parses.
     #[serde(flatten)]
     #[schemars(with = "serde_json::Map<String, serde_json::Value>")]
     pub settings: KindSettings,
@@ -254,37 +256,37 @@ pub struct ServiceSpec {
 pub struct PlaceSpec {
     /// Labels that a host must have, with these values.
     pub labels: BTreeMap<String, String>,
-    /// Names of the only hosts allowed; empty = all.
+    /// The names of the only hosts allowed. An empty list allows all hosts.
     pub hosts: Vec<Name>,
-    /// Members of the service must be in different zones too.
+    /// Whether the members must be on different hosts, or also in different zones.
     pub spread: FailureDomain,
-    /// Only hosts whose data directory is on an encrypted device.
+    /// Allows only hosts whose data directory is on an encrypted device.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub encrypted: bool,
 }
 
-/// What may be lost at once.
+/// A set of hosts that can fail together.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FailureDomain {
-    /// One host.
+    /// The failure domain is a single host.
     #[default]
     Host,
-    /// All hosts of one zone.
+    /// The failure domain is all hosts of one zone.
     Zone,
 }
 
-/// Limits of a member's container. Absent = the kind's default.
+/// The resource limits of a member's container. Each defaults to the kind's value.
 #[derive(Debug, Clone, Default, PartialEq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ResourceSpec {
-    /// Memory limit.
+    /// The memory limit of each member, such as `512MiB`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Size>,
     /// CPU limit in cores, for example 0.5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpus: Option<f64>,
-    /// Largest number of processes.
+    /// The maximum number of processes in each member's container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pids: Option<u32>,
 }
@@ -295,9 +297,9 @@ pub struct ResourceSpec {
 pub struct UpdateSpec {
     /// What happens when a member does not become ready in time.
     pub on_failure: OnFailure,
-    /// Time one member has to become ready again.
+    /// How long each updated member may take to become ready.
     pub deadline: Span,
-    /// How long a member must stay ready before the next one.
+    /// How long an updated member must stay ready before the next one is updated.
     pub soak: Span,
     /// Time for requests in flight after a member of a routed app has left the gateways. The default is 5s.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -311,7 +313,7 @@ pub struct UpdateSpec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Strategy {
-    /// One member at a time.
+    /// Members are replaced one at a time.
     Rolling,
     /// All new members start beside the old ones, and the gateways switch to them in one step.
     BlueGreen,

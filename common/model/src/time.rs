@@ -1,4 +1,4 @@
-//! Points and spans of time as numbers. No clock here: time comes in from outside.
+//! Timestamps and durations as plain numbers. This module reads no clock.
 
 use std::fmt;
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl Timestamp {
     }
 }
 
-/// A span in milliseconds.
+/// A duration in milliseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, JsonSchema, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Millis(pub u64);
@@ -50,7 +50,7 @@ impl Millis {
     }
 }
 
-/// One that is too long to be counted is the longest.
+/// Saturates at `u64::MAX` milliseconds.
 impl From<Duration> for Millis {
     fn from(span: Duration) -> Self {
         Self(u64::try_from(span.as_millis()).unwrap_or(u64::MAX))

@@ -1,4 +1,4 @@
-//! What operators are shown; also the stable keys of `-o json`. Made by the coordinator, printed by the CLI.
+//! The views that the coordinator builds and the CLI prints. Their fields are the stable keys of `-o json`.
 
 mod backup;
 mod drill_schedule;
@@ -59,13 +59,13 @@ use crate::time::Timestamp;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HealthWord {
-    /// As the spec says.
+    /// The service runs as its spec requires.
     Healthy,
-    /// Serving, with less redundancy than the spec says.
+    /// The service is available, with less redundancy than its spec requires.
     Degraded,
-    /// Serving, but the next single failure stops writes or loses acknowledged data.
+    /// The service is available, but one more failure stops writes or loses acknowledged data.
     Critical,
-    /// No writes.
+    /// The service does not accept writes.
     Down,
     /// Too few members have responded recently.
     Unknown,
@@ -93,7 +93,7 @@ pub struct Health {
     pub reasons: Vec<Reason>,
 }
 
-/// [`Health`] in JSON, where `reasons` is a list of texts and `codes` has the code of each.
+/// The health of a service: its level in `word`, the reasons in `reasons`, and the code of each reason in `codes`.
 #[derive(JsonSchema, Serialize, Deserialize)]
 struct HealthJson {
     word: HealthWord,
@@ -118,59 +118,59 @@ impl From<HealthJson> for Health {
     }
 }
 
-/// Liveness of a host.
+/// Whether a host's agent sends heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Liveness {
-    /// Its agent sends heartbeats.
+    /// The host's agent sends heartbeats.
     Ready,
-    /// Silent for a moment; nothing moves.
+    /// The host's heartbeat is late. No member is moved yet.
     Suspect,
-    /// Silent for longer than the preset.
+    /// The host has sent no heartbeat for longer than the `detection` preset allows.
     Down,
 }
 
-/// Whether a host takes members.
+/// Whether members can be placed on a host.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Scheduling {
-    /// Takes new members.
+    /// The host accepts new members.
     #[default]
     Open,
-    /// Keeps what it has, takes nothing new.
+    /// The host keeps its members but accepts no new ones.
     Cordoned,
-    /// Is being emptied.
+    /// The host's members are being moved to other hosts.
     Draining,
-    /// Members are stopped on purpose.
+    /// The host's members are stopped for maintenance.
     Maintenance,
 }
 
-/// The whole platform at one index.
+/// The status of the platform at one index of the Raft log.
 #[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct PlatformView {
-    /// Its name.
+    /// The name of the platform.
     pub platform: Name,
-    /// The state that this was read from.
+    /// The Raft log index of the state that was read.
     pub index: LogIndex,
-    /// When, by the leader's clock.
+    /// When the status was read, by the leader's clock.
     pub at: Timestamp,
-    /// The coordinators.
+    /// All coordinators of the platform.
     pub coordinators: Vec<CoordinatorView>,
-    /// The hosts.
+    /// All hosts of the platform.
     pub hosts: Vec<HostView>,
-    /// The services, children after their owner.
+    /// All services, each followed by its child services.
     pub services: Vec<ServiceView>,
     /// Operations that have not ended.
     pub operations: Vec<OperationView>,
-    /// The snapshots of its spec and secrets, if it has backups.
+    /// The snapshots of the platform's spec and secrets, if backups are configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Box<PlatformBackupView>>,
-    /// The scheduled drills.
+    /// The status of each scheduled drill.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drills: Vec<DrillScheduleView>,
-    /// Things an operator should know, most serious first.
+    /// Notices for the operator, most serious first.
     pub notices: Vec<String>,
-    /// What is broken.
+    /// The platform's current problems.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<ProblemView>,
     /// The pending updates, the most serious first.
@@ -184,172 +184,172 @@ pub struct PlatformView {
     pub stale: Option<Staleness>,
 }
 
-/// One coordinator.
+/// The summary of one coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CoordinatorView {
-    /// Its number.
+    /// The coordinator's Raft node ID.
     pub id: u64,
-    /// Where it listens.
+    /// The address at which the coordinator listens.
     pub endpoint: String,
-    /// It is the leader.
+    /// Whether the coordinator is the Raft leader.
     pub leader: bool,
-    /// Has a vote.
+    /// Whether the coordinator is a voting member of the Raft group.
     pub voter: bool,
-    /// It responded to the leader recently; absent if that is unknown.
+    /// Whether the coordinator responded to the leader recently; absent if unknown.
     pub reachable: Option<bool>,
 }
 
-/// The coordinators in detail.
+/// The status of the coordinators' Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct GroupView {
-    /// False without a quorum: this is then the last known state of one coordinator.
+    /// Whether a quorum confirmed this status. If false, it is the last known state of one coordinator.
     pub agreed: bool,
     /// The last entry of the responding coordinator's log.
     pub last_log: u64,
-    /// By number.
+    /// The coordinators, ordered by node ID.
     pub coordinators: Vec<CoordinatorDetail>,
 }
 
-/// One coordinator in detail.
+/// The detailed status of one coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CoordinatorDetail {
-    /// Its number; never used for another one.
+    /// The coordinator's Raft node ID, which is never reused.
     pub id: u64,
-    /// Its name; absent until it has registered.
+    /// The coordinator's name; absent until it has registered.
     pub name: Option<Name>,
-    /// Where it listens.
+    /// The address at which the coordinator listens.
     pub endpoint: String,
-    /// The host with that address.
+    /// The host that has the coordinator's address, if there is one.
     pub host: Option<Name>,
-    /// It is the leader.
+    /// Whether the coordinator is the Raft leader.
     pub leader: bool,
-    /// Has a vote.
+    /// Whether the coordinator is a voting member of the Raft group.
     pub voter: bool,
-    /// The responding coordinator reaches it.
+    /// Whether the responding coordinator can reach this one.
     pub reachable: bool,
-    /// Last entry of the log that it is known to have; absent without a leader.
+    /// The index of the last log entry that the coordinator is known to have; absent without a leader.
     pub matched: Option<u64>,
-    /// Entries that it is behind the leader.
+    /// The number of log entries by which the coordinator lags behind the leader.
     pub lag: Option<u64>,
-    /// Its version; absent if it did not respond.
+    /// The coordinator's version of Muster; absent if it did not respond.
     pub version: Option<String>,
 }
 
-/// One host.
+/// The status of one host.
 #[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct HostView {
-    /// Its identity.
+    /// The host's ID, derived from its public key.
     pub id: HostId,
-    /// Its name.
+    /// The name of the host.
     pub name: Name,
-    /// Its public address.
+    /// The host's public IP address.
     pub address: String,
-    /// Its failure domain.
+    /// The host's zone, which is its failure domain.
     pub zone: String,
-    /// Its labels.
+    /// The host's labels, which `place.labels` selects.
     pub labels: BTreeMap<String, String>,
-    /// Whether its agent sends heartbeats.
+    /// Whether the host's agent sends heartbeats.
     pub liveness: Liveness,
-    /// Since when.
+    /// When the host last came up or went down.
     pub since: Timestamp,
-    /// Whether it takes members.
+    /// Whether members can be placed on the host.
     pub scheduling: Scheduling,
-    /// In maintenance, and nothing of the platform runs on it any more.
+    /// Whether the host is in maintenance and all its members have stopped.
     #[serde(default)]
     pub rests: bool,
-    /// Its agent's present run, another one after each start; empty = it never connected.
+    /// An ID that changes with each start of the host's agent; empty if the agent never connected.
     #[serde(default)]
     pub run: String,
-    /// Its size.
+    /// The host's resources, addresses and capabilities.
     pub facts: HostFacts,
-    /// Members placed on it.
+    /// The number of members on the host.
     pub members: u32,
-    /// What its agent reports.
+    /// The problems that the host's agent reports.
     pub conditions: Vec<Condition>,
 }
 
-/// One service.
+/// The status of one service.
 #[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct ServiceView {
-    /// Its name.
+    /// The name of the service.
     pub name: Name,
-    /// Its kind.
+    /// The kind of service, such as `postgres`.
     pub kind: Name,
-    /// The release series of its engine, such as `17`, if its spec determines one.
+    /// The release series of the engine, such as `17`, if the spec determines one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The service that it is a child of.
+    /// The parent service, if this is a child service.
     pub owner: Option<Name>,
-    /// Revision of its spec.
+    /// The current revision of the service's spec.
     pub revision: Revision,
-    /// Its health.
+    /// The service's health and the reasons for it.
     pub health: Health,
-    /// It has never been available yet. People are shown `creating` in place of its health.
+    /// Whether the service has never been available yet. Its health is then displayed as `creating`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub creating: bool,
-    /// An operator stopped it. Its health is `healthy`, and people are shown `stopped`.
+    /// Whether an operator stopped the service. Its health is then `healthy`, and displayed as `stopped`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopped: bool,
-    /// Its runs, if it is a job. Its health is `healthy` whatever their results.
+    /// The runs, if the service is a job. A job's health is `healthy` whatever their results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobView>,
-    /// Its backups, if it is backed up.
+    /// The status of the service's backups, if it is backed up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Box<BackupView>>,
-    /// The standby copies of its volumes.
+    /// The standby copies of the service's volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub standby: Vec<StandbyView>,
-    /// Present if it has one member on every host.
+    /// The host coverage, if the service runs one member on every host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per_host: Option<PerHostView>,
-    /// What still has to happen before its settings are in effect, such as restarts.
+    /// What must still happen before the service's settings take effect, such as restarts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending: Option<String>,
-    /// Its members by slot.
+    /// The service's members, ordered by slot.
     pub members: Vec<MemberView>,
-    /// Its guarantees: which faults it tolerates, and what may be lost.
+    /// The service's guarantees: which faults it tolerates, and what may be lost.
     pub promises: Vec<String>,
-    /// Versions, quorum, who may take over, what waits for a restart, what happened last; one sentence each.
+    /// Sentences about versions, quorum, failover candidates, pending restarts and recent changes.
     #[serde(default)]
     pub details: Vec<String>,
-    /// The operation that holds it.
+    /// The operation in progress on the service.
     pub operation: Option<OperationId>,
     /// Where clients connect, by role.
     pub endpoints: BTreeMap<String, Vec<String>>,
 }
 
-/// One member.
+/// The status of one member of a service.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct MemberView {
-    /// Its slot.
+    /// The slot that the member occupies.
     pub slot: Slot,
-    /// Its number.
+    /// The ID of the member.
     pub member: MemberId,
-    /// Name of its host.
+    /// The name of the member's host.
     pub host: Name,
-    /// Its addresses by network.
+    /// The member's IP addresses, by network.
     pub addresses: BTreeMap<Name, String>,
-    /// `running`, `stopped`, `waiting`, `unknown`, ...
+    /// The member's state, such as `running`, `stopped`, `waiting` or `unknown`.
     pub state: String,
-    /// `leader`, `replica`, `sync_standby`, ... as the engine says.
+    /// The role that the engine reports, such as `leader`, `replica` or `sync_standby`.
     pub role: Option<String>,
-    /// It is a primary or a leader.
+    /// Whether the member is a primary or a leader.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub primary: bool,
     /// For a replica: whether it has no significant lag.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub caught_up: Option<bool>,
-    /// It serves as its role requires.
+    /// Whether the member serves as its role requires.
     pub ready: bool,
-    /// Revision that runs.
+    /// The revision that the member runs.
     pub revision: Revision,
-    /// Since when its container runs.
+    /// When the member's running container started.
     pub running_since: Option<Timestamp>,
-    /// Restarts by the agent.
+    /// How often the agent has restarted the container automatically.
     pub restarts: u32,
-    /// Lag, timeline, or what it waits for.
+    /// Further status, such as the member's lag, its timeline, or what it waits for.
     pub detail: String,
-    /// Why its container does not work, or how it exited in the last minutes.
+    /// Why the member's container does not work, or how it exited in the last minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
 }
@@ -358,53 +358,53 @@ pub struct MemberView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationState {
-    /// In progress.
+    /// The operation is in progress.
     Running,
-    /// Waits for an operator.
+    /// The operation is paused and waits for an operator.
     NeedsOperator,
-    /// Completed.
+    /// The operation completed successfully.
     Done,
-    /// Failed.
+    /// The operation ended with a failure.
     Failed,
-    /// Ended by an operator.
+    /// An operator cancelled the operation, or another operation superseded it.
     Cancelled,
-    /// Rolled back automatically.
+    /// The operation was rolled back automatically.
     RolledBack,
 }
 
-/// One operation.
+/// The status of a multi-step operation, such as an update.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct OperationView {
-    /// Its number.
+    /// The ID of the operation.
     pub id: OperationId,
-    /// `update`, `switchover`, `drill`, ...
+    /// The kind of operation, such as `update`, `switchover` or `drill`.
     pub kind: String,
-    /// The service that it holds.
+    /// The service that the operation acts on.
     pub service: Name,
-    /// Its state.
+    /// Whether the operation is running or paused, or how it ended.
     pub state: OperationState,
-    /// What it does now, or why it ended.
+    /// The operation's current step, or why it ended.
     pub step: String,
     /// The stable code of `step`; empty from a coordinator of 0.1.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub code: String,
-    /// The data of `step`.
+    /// The named values in the text of `step`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub data: BTreeMap<String, String>,
-    /// What a client must react to.
+    /// The machine-readable conditions of the current step, for clients to react to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signals: Vec<Signal>,
-    /// What to do, if it needs an operator.
+    /// What the operator should do, if the operation is paused.
     pub remedy: Option<String>,
-    /// When it started.
+    /// When the operation started.
     pub started: Timestamp,
-    /// When it ended.
+    /// When the operation ended; absent until then.
     pub ended: Option<Timestamp>,
-    /// What it did so far, oldest first.
+    /// The operation's log as pairs of time and message, oldest first.
     pub log: Vec<(Timestamp, String)>,
-    /// Its result, if it has one (a drill's report).
+    /// The operation's result, if it has one, such as a drill's report.
     pub result: Option<serde_json::Value>,
-    /// The failure of the member at which it paused or rolled back.
+    /// The member failure at which the operation paused or rolled back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<MemberFailure>,
 }
@@ -420,17 +420,17 @@ impl OperationView {
 /// What an apply would change.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct PlanView {
-    /// Pass it to `apply --at` so that nobody's change in between is overwritten.
+    /// The log index of the plan. Pass it to `apply --at` to avoid overwriting a concurrent change.
     pub index: LogIndex,
-    /// What changes.
+    /// The changes that applying the spec would make.
     pub changes: Vec<ChangeView>,
-    /// What the scheduler says: where members go, or why they cannot.
+    /// Where the scheduler would place members, or why it cannot.
     pub placement: Vec<String>,
     /// Which losses stop writes, stop reads or lose data, per service.
     pub survivability: Vec<String>,
-    /// What an operator should think about.
+    /// Warnings that do not prevent the apply.
     pub warnings: Vec<String>,
-    /// What must be decided first, each at its field; an apply is refused (exit 3) while there are any.
+    /// The problems that prevent the apply (exit code 3), each with its field.
     pub refusals: Vec<Diagnostic>,
     /// Further lines by topic, such as the settings that relax a container's protection.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -446,31 +446,31 @@ pub struct PlanView {
 /// One line of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ChangeView {
-    /// `+`, `-`, `~` (in place), `+/-` (members are re-created).
+    /// The type of change: `+` (added), `-` (removed), `~` (in place) or `+/-` (members are re-created).
     pub mark: String,
     /// What changes, for example `service pg-main: image`.
     pub what: String,
-    /// Before.
+    /// The value before the change.
     pub from: Option<String>,
-    /// After.
+    /// The value after the change.
     pub to: Option<String>,
 }
 
-/// One line of the history.
+/// One event in the platform's history.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct EventView {
-    /// Where in the log.
+    /// The index of the Raft log entry that recorded the event.
     pub index: LogIndex,
-    /// When.
+    /// When the event was recorded.
     pub at: Timestamp,
-    /// Host, service, slot or operation that it is about.
+    /// The host, service, slot or operation that the event concerns.
     pub about: String,
-    /// One sentence.
+    /// The description of the event.
     pub text: String,
-    /// Its stable code; empty for events that 0.1 recorded.
+    /// The event's stable code; empty for events that 0.1 recorded.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub code: String,
-    /// What other code must react to.
+    /// The machine-readable conditions of the event, for clients to react to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signals: Vec<Signal>,
 }
@@ -486,14 +486,14 @@ impl EventView {
     }
 }
 
-/// Why something is as it is.
+/// An explanation of the current state of a service or host.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ExplainView {
-    /// The service or host.
+    /// The name of the service or host.
     pub about: String,
-    /// What is known, by subject.
+    /// The explanation, grouped by subject.
     pub sections: Vec<ExplainSection>,
-    /// What happened to it last, oldest first.
+    /// The recent events of the service or host, oldest first.
     pub events: Vec<EventView>,
     /// For a host: its members, which one of the sections lists too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -506,179 +506,179 @@ pub struct ExplainView {
 /// What a drain would do with one member of a host.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HostMember {
-    /// One sentence.
+    /// The description of the member and of the effect of a drain.
     pub text: String,
-    /// It cannot be moved to another host.
+    /// Whether the member cannot be moved to another host.
     pub stays: bool,
 }
 
 /// One subject of an explanation.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ExplainSection {
-    /// The subject.
+    /// The heading of the section.
     pub title: String,
-    /// One sentence each.
+    /// The section's content, one sentence per line.
     pub lines: Vec<String>,
 }
 
 /// What the loss of hosts, or of coordinators, would do now.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct WhatIfView {
-    /// What is lost: names of hosts, or addresses of coordinators.
+    /// The names of the hosts, or the addresses of the coordinators, that are assumed lost.
     pub host: String,
-    /// Each service that operators wrote.
+    /// The effect on each service of the spec.
     pub services: Vec<LossView>,
-    /// What it does to the coordinators, if any of them is lost with it.
+    /// The effect on the control plane, if a coordinator is lost.
     pub control_plane: Option<String>,
 }
 
-/// What a loss does to one service.
+/// The predicted effect of losing hosts on one service.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct LossView {
-    /// The service.
+    /// The name of the service.
     pub service: Name,
-    /// Its kind.
+    /// The kind of service, such as `postgres`.
     pub kind: Name,
-    /// Writes continue, perhaps after a failover.
+    /// Whether writes continue, possibly after a failover.
     pub writes: bool,
-    /// Reads continue.
+    /// Whether reads continue after the loss.
     pub reads: bool,
-    /// Writes would continue after the loss of any further host.
+    /// Whether writes would also survive the loss of any one further host.
     #[serde(default)]
     pub bears_another: bool,
-    /// When the lost members are replaced; empty if it loses none.
+    /// When the lost members are replaced; empty if the service loses none.
     #[serde(default)]
     pub repair: String,
-    /// The primary is on the host, and fails over.
+    /// Whether the primary is on a lost host and fails over.
     pub moves: bool,
-    /// Its members keep data.
+    /// Whether the service's members store data.
     pub data: bool,
-    /// Members that serve now.
+    /// The number of members that serve now.
     pub copies: u32,
-    /// Members that still serve after it.
+    /// The number of members that still serve after the loss.
     pub copies_left: u32,
-    /// Why, or what happens first; empty = nothing happens to it.
+    /// The reason for the effect, or what happens first; empty if the service is unaffected.
     pub why: String,
-    /// What may be lost although acknowledged; empty = nothing.
+    /// The acknowledged data that may be lost; empty if there is none.
     pub may_lose: String,
 }
 
-/// One way for clients to connect. Holds a password if the caller may see it.
+/// One way for clients to connect to a service.
 #[derive(Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ConnView {
-    /// `write`, `read`, ...
+    /// The purpose of the connection, such as `write` or `read`.
     pub role: String,
-    /// The connection string.
+    /// The connection string. It includes the password if the caller may see it.
     pub url: String,
 }
 
-/// One secret. Never its value.
+/// The metadata of a secret, without its value.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct SecretView {
-    /// `<service>/<what>`, or the name under `secrets:` in the spec.
+    /// The secret's name: `<service>/<what>`, or its key under `secrets:` in the spec.
     pub name: String,
-    /// The service that it belongs to; absent for a secret of applications and routes.
+    /// The service that owns the secret; absent for a secret of applications and routes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<Name>,
-    /// Present for a secret of applications and routes.
+    /// The secret's source and users, for a secret of applications and routes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared: Option<Declaration>,
-    /// Grows with each change; 0 = it has no value.
+    /// The secret's version, which each change increments; 0 if it has no value.
     pub version: u64,
-    /// When it got its value; 0 = not known.
+    /// When the secret got its current value; 0 if unknown.
     pub changed: Timestamp,
-    /// All members are stopped and started, together, when it is changed.
+    /// Whether rotating the secret restarts all members at once.
     pub stops: bool,
-    /// It cannot be changed.
+    /// Whether the secret cannot be rotated.
     pub refused: bool,
-    /// What a client sees when it is changed, or why it cannot be.
+    /// How a rotation affects clients, or why the secret cannot be rotated.
     pub rotation: String,
 }
 
 /// A key that an operator's certificate was issued for.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct OperatorView {
-    /// The operator.
+    /// The name of the operator.
     pub name: String,
-    /// `admin`, `operator`, `deployer` or `viewer`.
+    /// The operator's role: `admin`, `operator`, `deployer` or `viewer`.
     pub role: String,
-    /// Beginning of the key's SHA-256, hex.
+    /// The first 16 hex digits of the SHA-256 of the public key.
     pub key: String,
-    /// Serial of the newest certificate of that key.
+    /// The serial number of the key's newest certificate.
     pub serial: String,
-    /// When it expires.
+    /// When the key's newest certificate expires.
     pub expires: Timestamp,
-    /// Why the key was revoked, once it was.
+    /// Why the key was revoked; absent if it was not.
     pub revoked: Option<String>,
     /// The limits of a deployer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grant: Option<Grant>,
 }
 
-/// The CAs that are trusted, and how far a rotation is.
+/// The trusted CAs, and the progress of a CA rotation.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CaView {
-    /// The one that signs, and the one before during a rotation.
+    /// The signing CA and, during a rotation, the previous one.
     pub cas: Vec<CaLine>,
-    /// When the rotation that is under way began.
+    /// When the rotation in progress started.
     pub begun: Option<Timestamp>,
-    /// When the CA that signs took over; absent = it is the first one.
+    /// When the signing CA replaced the previous one; absent if the CA was never rotated.
     pub rotated: Option<Timestamp>,
-    /// What the rotation waits for.
+    /// The certificate holders that the rotation waits for.
     pub waits: Vec<CaWait>,
     /// All certificates in use.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<CertificateView>,
 }
 
-/// One CA.
+/// One trusted certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CaLine {
-    /// SHA-256 of its certificate, hex: what join tokens pin.
+    /// The SHA-256 of the CA's certificate in hex, which join tokens pin.
     pub digest: String,
-    /// It signs; otherwise it is only trusted still.
+    /// Whether the CA signs new certificates. Otherwise it is only trusted until the rotation ends.
     pub signs: bool,
-    /// When it was created.
+    /// When the CA was created.
     pub made: Timestamp,
-    /// When it expires.
+    /// When the CA's certificate expires.
     pub expires: Timestamp,
 }
 
-/// A certificate holder that has not followed a rotation of the CA yet.
+/// A certificate holder that has not switched to the new CA yet.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CaWait {
-    /// `coordinator`, `host` or `service`.
+    /// The type of holder: `coordinator`, `host` or `service`.
     pub what: String,
-    /// Its name.
+    /// The name of the certificate holder.
     pub name: String,
-    /// Why it is waited for.
+    /// Why the rotation waits for this holder.
     pub why: String,
 }
 
-/// One entry of the audit chain.
+/// One entry of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct AuditView {
-    /// Where in the log.
+    /// The index of the Raft log entry that recorded the action.
     pub index: LogIndex,
-    /// When.
+    /// When the action was recorded.
     pub at: Timestamp,
-    /// Who.
+    /// The identity that requested the action.
     pub actor: String,
-    /// What, and how it ended.
+    /// The action and its outcome.
     pub action: String,
 }
 
 /// A problem in a spec file, with its position and a hint.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Diagnostic {
-    /// Line from 1.
+    /// The line number, starting at 1.
     pub line: u64,
-    /// Column from 1.
+    /// The column number, starting at 1.
     pub column: u64,
     /// Path of the field, for example `services.pg-main.members`.
     pub path: String,
-    /// What is wrong.
+    /// The description of the problem.
     pub message: String,
-    /// What to write instead.
+    /// How to correct the spec.
     pub help: String,
 }

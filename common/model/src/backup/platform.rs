@@ -146,7 +146,7 @@ pub struct RecoveryOrigin {
     pub ancestors: Vec<String>,
     /// restic's id of the snapshot.
     pub snapshot: String,
-    /// The recovered platform never writes to that repository, so the original one can continue.
+    /// The source repository, if the recovered platform must never write to it, so that the original platform can continue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only: Option<String>,
 }
@@ -186,13 +186,13 @@ pub enum ImportStep {
     },
 }
 
-/// The response to an [`ImportStep`].
+/// The result of one step of importing a platform snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ImportView {
-    /// The platform has services.
+    /// Whether the platform has any services.
     pub has_services: bool,
-    /// Present once a part of a snapshot was imported.
+    /// The snapshot being recovered; present once a part of it was imported.
     pub origin: Option<RecoveryOrigin>,
     /// The services that wait for a restore.
     pub held: BTreeSet<Name>,

@@ -61,42 +61,42 @@ pub enum OrderState {
     Failed,
 }
 
-/// A complete backup.
+/// The metadata of a completed backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupInfo {
-    /// Unique in its lineage: pgBackRest's label, or the UTC time of its start, such as `20260301T030000Z`.
+    /// The backup's ID, unique in its lineage: pgBackRest's label, or the UTC start time, such as `20260301T030000Z`.
     pub id: String,
-    /// Its lineage.
+    /// The lineage that contains the backup.
     pub lineage: String,
-    /// `full`, `differential` or `snapshot`.
+    /// The type of backup: `full`, `differential` or `snapshot`.
     pub kind: String,
-    /// When it started.
+    /// When the backup started.
     pub started: Timestamp,
-    /// When it was complete.
+    /// When the backup was completed.
     pub finished: Timestamp,
-    /// The size of the data.
+    /// The size of the backed-up data, in bytes.
     pub bytes: u64,
-    /// What it added to the repository.
+    /// The number of bytes that the backup added to the repository.
     pub stored_bytes: u64,
-    /// `postgres`, `mariadb`, `redis`, `valkey`, `s3`, `volumes` or `platform`.
+    /// The source of the data: `postgres`, `mariadb`, `redis`, `valkey`, `s3`, `volumes` or `platform`.
     pub engine: String,
     /// The engine's version, if it has one.
     pub version: String,
-    /// What it lacks. Only the coordinators know this, for the newest backup.
+    /// What the backup lacks. Only the coordinators know this, for the newest backup.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// A failure of an order or of the archive.
+/// A failure of a backup task or of log archiving.
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupError {
     /// A stable code, such as `repository-unreachable`.
     pub code: String,
-    /// What happened.
+    /// The description of the failure.
     pub message: String,
-    /// What to do.
+    /// How to fix the failure.
     pub hint: String,
 }
 
@@ -104,18 +104,18 @@ pub struct BackupError {
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Archive {
-    /// The lineage that this describes.
+    /// The lineage that the archive belongs to.
     pub lineage: String,
     /// Everything up to this instant is in the repository.
     pub archived_to: Option<Timestamp>,
-    /// Bytes that wait for the repository, rounded; 0 while it keeps up.
+    /// The rounded number of bytes that wait to be archived; 0 while archiving keeps up.
     pub queued_bytes: u64,
-    /// Why it does not keep up.
+    /// Why archiving does not keep up.
     pub error: Option<BackupError>,
     /// Log was discarded or lost at this time, and no backup has been taken since.
     pub gap_since: Option<Timestamp>,
-    /// A backup is needed now: after a gap or a promotion.
+    /// Whether a backup is needed now, after a gap or a promotion.
     pub needs_backup: bool,
-    /// The lineage cannot be continued, because another cluster has written to it.
+    /// Whether a new lineage is needed, because another cluster has written to this one.
     pub needs_lineage: bool,
 }

@@ -20,19 +20,19 @@ pub const PINNED_PREFIX: &str = "pinned.invalid/";
 pub enum Content {
     /// A manifest in a registry; each host pulls it by digest.
     Registry {
-        /// Registry and path.
+        /// The image's registry and repository path.
         repository: String,
-        /// `sha256:...` of the manifest or index.
+        /// The digest of the manifest or index, as `sha256:...`.
         digest: String,
     },
     /// An image that was pushed, loaded or built; hosts copy it from each other.
     Local {
-        /// See [`ImageConfig::fingerprint`].
+        /// A hash of the image's configuration and layers, which is the same on every host.
         fingerprint: String,
-        /// In Docker's spelling, such as `amd64`.
+        /// The image's CPU architecture in Docker's spelling, such as `amd64`.
         architecture: String,
     },
-    /// Not known yet. No container is created until it is.
+    /// The content is not known yet. No container is created until it is.
     Unresolved {
         /// Why the last lookup failed; absent before the first one.
         problem: Option<ImageProblem>,
@@ -73,10 +73,10 @@ pub fn tag_digits(id: &str) -> String {
     id.trim_start_matches("sha256:").chars().take(20).collect()
 }
 
-/// Why an image cannot be had.
+/// Why an image is unavailable.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ImageProblem {
-    /// The cause.
+    /// The stable code of the cause.
     pub code: ProblemCode,
     /// The registry concerned; empty if none is.
     pub registry: String,
@@ -84,7 +84,7 @@ pub struct ImageProblem {
     pub detail: String,
 }
 
-/// Causes of an [`ImageProblem`].
+/// The reasons for which an image can be unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProblemCode {
@@ -100,7 +100,7 @@ pub enum ProblemCode {
     Unreachable,
     /// One of Muster's own images that no host has.
     NotBuilt,
-    /// No host has it, and no registry is asked for it.
+    /// No host has the image, and it is not looked up in a registry.
     NotPushed,
     /// Docker's containerd store skipped a layer of the pull (moby/moby#49784). Agents report this only as text.
     Incomplete,

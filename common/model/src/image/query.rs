@@ -164,9 +164,9 @@ pub struct Exported {
 /// A pin that an apply is to record for a service.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Pin {
-    /// The image name.
+    /// The name of the pinned image.
     pub image: String,
-    /// Its content.
+    /// The content that the image name is pinned to.
     pub content: Content,
 }
 
@@ -177,7 +177,7 @@ pub struct ImagePlan {
     pub pins: BTreeMap<Name, Pin>,
     /// Services that are updated because their tag has new content.
     pub changes: Vec<crate::view::ChangeView>,
-    /// Images that cannot be had now. Muster's own are listed here if they must be built.
+    /// The images that are unavailable, including Muster's own if they must be built.
     pub missing: BTreeMap<String, ImageProblem>,
     /// Services that follow a tag whose lookup failed: an apply would leave them at their old content. `warnings` has the causes.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -185,10 +185,10 @@ pub struct ImagePlan {
     /// The lines of `warnings` about an image's `VOLUME` that its app does not mount.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmounted: Vec<String>,
-    /// An app has an image that no host has yet, so `unmounted` may be incomplete.
+    /// Whether an app has an image that no host has yet, so that `unmounted` may be incomplete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_unknown_volumes: bool,
-    /// Other things that the operator should know.
+    /// Warnings about images that do not prevent the apply.
     pub warnings: Vec<String>,
     /// Why the spec cannot be applied now.
     pub refusals: Vec<crate::view::Diagnostic>,
@@ -199,10 +199,10 @@ pub struct ImagePlan {
 /// A stored registry login, without its password.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct RegistryView {
-    /// `host[:port]`.
+    /// The registry, as `host[:port]`.
     pub registry: String,
-    /// The user.
+    /// The user name of the login.
     pub username: String,
-    /// When it was stored.
+    /// When the login was stored.
     pub changed: Timestamp,
 }

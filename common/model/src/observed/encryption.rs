@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub enum Encryption {
     /// Every path from the file system to a disk passes through dm-crypt.
     Encrypted,
-    /// At least one path does not.
+    /// At least one path from the file system to a disk bypasses dm-crypt.
     NotEncrypted,
     /// The agent cannot tell, or is too old to report it.
     #[default]

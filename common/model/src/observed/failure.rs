@@ -13,10 +13,10 @@ pub const FAILURE_LINE_LEN_MAX: usize = 240;
 /// One failure of a member's container.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Failure {
-    /// What happened.
+    /// How the container failed.
     #[serde(flatten)]
     pub cause: FailureCause,
-    /// The last lines of its log or of the action's output, without the values of secrets. Only roles that may read logs
+    /// The last lines of the container's log or of the action's output, with secrets redacted. Only roles that may read logs
     /// receive them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub log: Vec<String>,
@@ -26,21 +26,21 @@ pub struct Failure {
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(tag = "cause", rename_all = "snake_case")]
 pub enum FailureCause {
-    /// It exited without being told to.
+    /// The container exited unexpectedly.
     Exited {
-        /// The exit code; 128 plus the number of a signal.
+        /// The exit code, or 128 plus the signal number if a signal ended the process.
         exit_code: i64,
-        /// The kernel killed one of its processes for lack of memory.
+        /// Whether the kernel killed one of the container's processes for lack of memory.
         out_of_memory: bool,
     },
-    /// It runs, and a health check keeps failing.
+    /// The container runs, but a health check keeps failing.
     NotReady,
-    /// It runs, and the action that loads a changed file keeps failing.
+    /// The container runs, but the action that loads a changed file keeps failing.
     Reload {
         /// The name of the action.
         action: String,
     },
-    /// The kernel recently killed one of its processes for lack of memory. It may still run.
+    /// The kernel recently killed one of the container's processes for lack of memory. The container may still run.
     OutOfMemory,
     /// A cause that only a newer version knows.
     #[serde(other)]

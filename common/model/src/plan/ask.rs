@@ -7,43 +7,44 @@ use serde::{Deserialize, Serialize};
 
 use super::SetupAsk;
 
-/// What can be asked. Unless it says otherwise, of the member's own first address.
+/// The request of a probe. By default it goes to the member's first address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ask {
-    /// HTTP request; answer = status and body.
+    /// An HTTP request. Returns the status and body.
     Http(HttpAsk),
-    /// The same HTTP request to several at once; answer = JSON object, name -> what that one said (parsed if it is JSON),
-    /// without those that did not answer or not with 2xx.
+    /// Sends one HTTP request to several addresses concurrently. Returns a JSON object with the body of each 2xx response by
+    /// name, parsed if it is JSON.
     HttpEach {
         /// The request.
         ask: HttpAsk,
         /// Addresses by name.
         at: BTreeMap<String, Ipv4Addr>,
     },
-    /// TCP connect; answer = connected or not.
+    /// Checks that a TCP connection can be opened.
     Tcp {
         /// The port.
         port: u16,
     },
-    /// Program in the container; answer = exit code and output.
+    /// Runs a command in the container. Returns its exit code and output.
     Exec {
         /// Program and arguments.
         argv: Vec<String>,
     },
-    /// One SQL statement; answer = first row as a JSON array of texts.
+    /// One SQL statement. Returns the first row as a JSON array of strings.
     Sql(SqlAsk),
-    /// Commands to Redis; answer = JSON object, name of the call -> its answer.
+    /// Redis commands. Returns a JSON object with each reply under the name of its call.
     Resp(RespAsk),
-    /// Keys of etcd under a prefix; answer = JSON object, key without the prefix -> value (parsed if it is JSON).
+    /// Reads the etcd keys under a prefix. Returns a JSON object of the keys without the prefix and their values, parsed if
+    /// they are JSON.
     EtcdRange {
         /// Members to try in turn.
         endpoints: Vec<SocketAddr>,
         /// The prefix.
         prefix: String,
     },
-    /// Reads a key of etcd, then sends the request, then reads etcd's revision; answer = JSON object with `value`,
-    /// `mod_revision`, `response` and `revision`. Needs [`super::FENCING`].
+    /// Reads an etcd key, sends the request, then reads etcd's revision. Returns a JSON object with `value`, `mod_revision`,
+    /// `response` and `revision`. Needs [`super::FENCING`].
     EtcdThenHttp {
         /// Members to try in turn.
         endpoints: Vec<SocketAddr>,
@@ -58,34 +59,35 @@ pub enum Ask {
     Setup(SetupAsk),
 }
 
-/// What is asked of an S3 server, and who asks.
+/// An S3 request and its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct S3Ask {
     /// The port.
     pub port: u16,
     /// The access key.
     pub user: String,
-    /// Name of the secret that is the secret key; absent = the access key itself, as in the login that everybody knows.
+    /// The name of the secret with the secret key. If `None`, the secret key equals the access key, as in the server's
+    /// default login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
     /// What.
     pub what: S3What,
 }
 
-/// What can be asked of an S3 server.
+/// The operation of an S3 request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum S3What {
     /// Writes an object through this server, reads it back, compares and deletes it.
     Canary {
-        /// The bucket; made if it is not there.
+        /// Created if it does not exist.
         bucket: String,
     },
-    /// The deployment's id, drives and servers; answer = JSON object, much shorter than the server's own.
+    /// Returns a JSON summary of the deployment's ID, drives and servers.
     Status,
-    /// The deployment's id; answer = the id.
+    /// Returns the deployment's ID.
     DeploymentId,
-    /// Any request; answer = status and body, done = 2xx.
+    /// An arbitrary request. Returns the status and body, and succeeds with a 2xx status.
     Request {
         /// `GET`, `PUT`, ...
         method: String,
@@ -95,16 +97,16 @@ pub enum S3What {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         body: String,
     },
-    /// Makes users, or gives them this secret key and policy.
+    /// Creates users, or updates their secret keys and policies.
     ImportUsers(Vec<S3User>),
-    /// Brings to every drive what it lacks of all objects. Without a token it begins, and the answer is JSON with `token`. With
-    /// it, it is waited for until the end or until the time is over; answer = JSON with `state` (`running`, `finished`,
-    /// `gone`: the server knows it no more), `healed` and `failed` (objects) and `first`, one that failed.
+    /// Heals all objects on all drives. Without a token, starts healing and returns JSON with `token`. With one, waits for
+    /// the end or the timeout, and returns JSON with `state` (`running`, `finished`, or `gone` if the server no longer knows
+    /// the token), the object counts `healed` and `failed`, and one failed object as `first`.
     Heal {
-        /// What the beginning answered.
+        /// The token that starting the heal returned.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         token: Option<String>,
-        /// The bucket of the canaries, which come and go meanwhile.
+        /// The bucket to ignore: its canary objects are created and deleted during the heal.
         except: String,
     },
 }
@@ -116,7 +118,7 @@ pub struct S3User {
     pub name: String,
     /// Name of the secret that is the secret key.
     pub secret: String,
-    /// The policy that says what it may do.
+    /// The user's access policy.
     pub policy: String,
 }
 
@@ -173,7 +175,7 @@ pub enum SqlEngine {
     Postgres,
 }
 
-/// Commands in Redis' protocol, in their order. One that fails stops none after it; the whole succeeded if all did.
+/// Redis commands, sent in order. A failure does not stop later commands, but fails the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RespAsk {
     /// The port.
@@ -189,32 +191,31 @@ pub struct RespAsk {
 /// One command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RespCall {
-    /// Its answer's key.
+    /// The key of the reply in the result.
     pub name: String,
     /// Command and arguments; `${secret:NAME}` is replaced.
     pub words: Vec<String>,
     /// Address instead of the member's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<Ipv4Addr>,
-    /// What of the answer is kept.
     #[serde(default, skip_serializing_if = "RespKeep::is_whole")]
     pub keep: RespKeep,
 }
 
-/// What of a command's answer is kept: answers of `INFO` are longer than what an agent passes on.
+/// The part of a reply to keep. The full reply to `INFO` exceeds what an agent reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RespKeep {
-    /// All: a text, a number, an array.
+    /// The entire reply: a string, number or array.
     #[default]
     Whole,
-    /// These of the lines `name:value`, as an object of texts.
+    /// The `name:value` lines with these names, as an object of strings.
     Fields(Vec<String>),
-    /// These of the words of each line, from 0, and all from `rest` on: an array of arrays of texts.
+    /// Selected columns of each line, as an array of arrays of strings.
     Columns {
-        /// Places of words.
+        /// The indexes of the columns, starting at 0.
         places: Vec<usize>,
-        /// The first of the words that are kept whatever their number.
+        /// All columns from this index on are kept too.
         rest: usize,
     },
 }

@@ -18,17 +18,18 @@ pub const QUARANTINED_MAX: usize = 200;
 /// One directory in the quarantine.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Quarantined {
-    /// The member that it belonged to.
+    /// The member that the directory belonged to.
     pub member: MemberId,
-    /// When it was moved there, by the host's clock.
+    /// When the directory was quarantined, by the host's clock.
     pub since: Timestamp,
     /// The member's slot, if a marker file names it.
     pub slot: Option<Slot>,
-    /// It is not the data directory of this platform's `member`: it is of another platform, or has an image's volumes.
+    /// Whether the directory is from another platform or holds an image's volumes, instead of being the data directory of
+    /// `member`.
     pub foreign: bool,
-    /// The disk space that it takes; 0 until it has been measured.
+    /// The directory's disk usage in bytes; 0 until it has been measured.
     pub bytes: u64,
-    /// Its volumes. Only in state format 5.
+    /// The volumes in the directory. Only in state format 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<KeptVolume>,
 }
@@ -36,7 +37,7 @@ pub struct Quarantined {
 /// One volume in a directory of the quarantine.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct KeptVolume {
-    /// Its name.
+    /// The name of the volume.
     pub name: Name,
     /// The path in the container, if it was an image's `VOLUME` that the spec did not mount.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -54,13 +55,13 @@ impl KeptVolume {
 /// A volume with data that stays with its member, although the member no longer mounts it.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct UnmountedVolume {
-    /// The member.
+    /// The member that owns the volume.
     pub member: MemberId,
-    /// The volume.
+    /// The name of the volume.
     pub name: Name,
-    /// Since when, by the host's clock.
+    /// When the volume was unmounted, by the host's clock.
     pub since: Timestamp,
-    /// The disk space that it takes; 0 until it has been measured.
+    /// The volume's disk usage in bytes; 0 until it has been measured.
     pub bytes: u64,
 }
 

@@ -44,9 +44,9 @@ pub struct BackupSpec {
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum ServiceBackup {
-    /// `true`: with the platform's settings. `false`: not at all.
+    /// `true` backs the service up with the platform's settings; `false` excludes it.
     Enabled(bool),
-    /// With these settings in place of the platform's.
+    /// Backs the service up with these settings in place of the platform's.
     Custom(BackupOverrides),
 }
 
@@ -54,13 +54,13 @@ pub enum ServiceBackup {
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BackupOverrides {
-    /// Replaces `backup.schedule`.
+    /// Overrides the platform's `backup.schedule` for this service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// Replaces `backup.verify`.
+    /// Overrides the platform's `backup.verify` for this service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verify: Option<String>,
-    /// Replaces `backup.retention`.
+    /// Overrides the platform's `backup.retention` for this service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retention: Option<Span>,
     /// For an app: copy its volumes while it runs, instead of stopping it for a final pass.

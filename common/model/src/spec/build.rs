@@ -20,11 +20,11 @@ pub const FIRST_TAG: &str = "first";
 #[serde(remote = "Self", deny_unknown_fields)]
 #[schemars(rename = "BuildSpec", extend("type" = ["object", "string"]))]
 pub struct BuildSpec {
-    /// A directory relative to the spec file, or a Git URL. The default is the spec file's directory.
+    /// The build context: a directory relative to the spec file, or a Git URL. The default is the spec file's directory.
     pub context: Option<String>,
-    /// Relative to the context.
+    /// The path of the Dockerfile, relative to the build context.
     pub dockerfile: Option<String>,
-    /// The stage to build.
+    /// The stage of the Dockerfile to build.
     pub target: Option<String>,
     /// Build arguments. They are stored in the spec.
     #[serde(default)]

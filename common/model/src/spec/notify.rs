@@ -9,7 +9,7 @@ use crate::ids::Name;
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReceiverSpec {
-    /// The service that receives them.
+    /// The type of service that receives the notifications.
     pub kind: ReceiverKind,
     /// The secret with the URL, or with the token of a Telegram bot.
     pub secret: Name,
@@ -29,7 +29,7 @@ pub enum ReceiverKind {
     Slack,
     /// A webhook of a Discord channel.
     Discord,
-    /// A Telegram bot.
+    /// A Telegram bot that posts to `chat`.
     Telegram,
     /// A topic of ntfy.
     Ntfy,

@@ -53,7 +53,7 @@ pub struct RouteSpec {
     /// Requires a user name and password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub basic_auth: Option<BasicAuth>,
-    /// The only client addresses that are served. Absent = all.
+    /// The only client addresses that are served. By default, all are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow: Option<Vec<AddressRange>>,
     /// Asks another service whether to allow each request.
@@ -62,7 +62,7 @@ pub struct RouteSpec {
     /// Requires a login at the platform's identity provider: `true`, a group, or `{ groups: [...] }` for any of several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<RouteLogin>,
-    /// Where the certificate comes from. Absent = ACME if the gateway has `acme`, otherwise the platform's CA.
+    /// Where the certificate comes from. The default is ACME if the gateway has `acme`, otherwise the platform's CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<RouteCertificate>,
     /// The gateway that serves the route. Optional if the platform has only one.
@@ -114,10 +114,10 @@ pub enum RouteProtocol {
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RouteHeaders {
-    /// Set on requests to the service.
+    /// The headers to set on requests to the service.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub request: BTreeMap<String, String>,
-    /// Set on responses to the client.
+    /// The headers to set on responses to the client.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub response: BTreeMap<String, String>,
 }
@@ -126,12 +126,12 @@ pub struct RouteHeaders {
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RateLimit {
-    /// Requests per period.
+    /// The average number of requests allowed per `period`.
     pub average: u32,
-    /// Requests that may arrive at once. Absent = `average`.
+    /// The number of requests that may arrive at once. The default is `average`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub burst: Option<u32>,
-    /// The period. Absent = 1s.
+    /// The period that `average` applies to. The default is `1s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub period: Option<Span>,
 }
@@ -148,15 +148,15 @@ pub struct BasicAuth {
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ForwardAuth {
-    /// The service to ask.
+    /// The service that authorizes each request.
     pub service: Name,
-    /// Its port. Optional if it has only one.
+    /// The port of the authorizing service. Optional if it has only one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
-    /// The path, and optionally the query, to request. Absent = `/`.
+    /// The path, and optionally the query, to request. The default is `/`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// Headers of its response that are copied to the request. A client cannot set them.
+    /// The headers that are copied from the authorization response to the request. A client cannot set them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub response_headers: Vec<String>,
 }
@@ -175,9 +175,9 @@ pub enum RouteLogin {
     Group(String),
     /// The members of any of these groups.
     List(Vec<String>),
-    /// The same.
+    /// The members of any group in `groups`.
     Groups {
-        /// The groups.
+        /// The groups whose members may use the route.
         groups: Vec<String>,
     },
 }
@@ -186,9 +186,9 @@ pub enum RouteLogin {
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(untagged, deny_unknown_fields, expecting = "expected `acme`, `platform` or `{ secret: NAME }`")]
 pub enum RouteCertificate {
-    /// Muster obtains and renews it.
+    /// Muster obtains and renews the certificate.
     Managed(CertificateIssuer),
-    /// The operator supplies it.
+    /// The operator supplies the certificate.
     Own {
         /// A declared secret with the private key and the certificate chain, in PEM format.
         secret: Name,
@@ -199,9 +199,9 @@ pub enum RouteCertificate {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CertificateIssuer {
-    /// The gateway's ACME server.
+    /// The gateway's ACME server issues the certificate.
     Acme,
-    /// The platform's CA.
+    /// The platform's CA issues the certificate.
     Platform,
 }
 

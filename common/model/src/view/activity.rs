@@ -8,11 +8,11 @@ use crate::ids::Slot;
 /// What one member of a database is doing.
 #[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct ActivityView {
-    /// The member.
+    /// The slot of the measured member.
     pub slot: Slot,
-    /// The server collects statistics. Otherwise `statements` has only those that are running.
+    /// Whether the server collects statement statistics. If not, `statements` lists only running statements.
     pub statistics: bool,
-    /// The length of the measurement; 0 for the totals of the server's statistics.
+    /// The length of the measurement in milliseconds; 0 for the totals of the server's statistics.
     pub interval_ms: u32,
     /// The statements that took the most time, in that order.
     pub statements: Vec<StatementView>,
@@ -23,19 +23,19 @@ pub struct ActivityView {
 /// The executions of one statement.
 #[derive(Debug, Clone, Default, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct StatementView {
-    /// The database.
+    /// The database in which the statement ran.
     pub database: Option<String>,
-    /// The start of its text.
+    /// The start of the statement's text.
     pub query: String,
-    /// The executions that have completed.
+    /// The number of completed executions.
     pub calls: u64,
-    /// The executions in progress.
+    /// The number of executions in progress.
     pub running: u64,
-    /// The time of both, including waits.
+    /// The total time of completed and running executions in milliseconds, including waits.
     pub total_ms: f64,
-    /// The mean time of a completed execution.
+    /// The mean time of a completed execution, in milliseconds.
     pub mean_ms: Option<f64>,
-    /// The rows that were returned or changed.
+    /// The number of rows returned or changed.
     pub rows: u64,
 }
 
@@ -46,22 +46,22 @@ pub struct SqlSessionView {
     pub id: String,
     /// The server's number of the session.
     pub number: u64,
-    /// Its user.
+    /// The session's database user.
     pub user: Option<String>,
-    /// Its database.
+    /// The database that the session uses.
     pub database: Option<String>,
-    /// The server's description of its state.
+    /// The server's description of the session's state.
     pub state: String,
-    /// It is executing a statement.
+    /// Whether the session is executing a statement.
     pub active: bool,
-    /// The age of its transaction.
+    /// The age of the session's transaction, in milliseconds.
     pub transaction_ms: u64,
-    /// The numbers of the sessions whose locks it waits for.
+    /// The numbers of the sessions whose locks this session waits for.
     pub blocked_by: Vec<u64>,
-    /// How many sessions wait for it, directly or not.
+    /// How many sessions wait for this one, directly or indirectly.
     #[serde(default)]
     pub blocks: usize,
-    /// The start of its present or last statement.
+    /// The start of the text of the session's current or last statement.
     pub query: String,
 }
 

@@ -11,7 +11,7 @@ use crate::time::{Millis, Timestamp};
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupView {
-    /// The lineage that it writes to.
+    /// The lineage that new backups are written to.
     pub lineage: Option<String>,
     /// The lineages that do not expire, because the service no longer has their data. Oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -32,17 +32,17 @@ pub struct BackupView {
     pub running: Option<Activity>,
     /// The verification that is requested or in progress.
     pub verifying: Option<Activity>,
-    /// The next backup, scheduled or retried.
+    /// When the next scheduled backup or retry is due.
     pub next: Option<Timestamp>,
-    /// The next scheduled verification.
+    /// When the next scheduled verification is due.
     pub next_verification: Option<Timestamp>,
     /// The log index of the newest backup request that has ended.
     pub completed_request: LogIndex,
     /// The latest verifications, oldest first.
     pub verifications: Vec<Verification>,
-    /// A member is stopped for the backup, or starting again. That lowers the health only if no other one serves.
+    /// Whether a member is stopped for the backup, or starting again. That lowers the health only if no other one serves.
     pub planned_stop: bool,
-    /// What needs attention.
+    /// The backup problems that need attention.
     pub problems: Vec<BackupProblem>,
 }
 
@@ -50,28 +50,28 @@ pub struct BackupView {
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlatformBackupView {
-    /// `backup.repository`.
+    /// The repository's address, from `backup.repository`.
     pub repository: String,
     /// The id of the newest snapshot.
     pub snapshot: Option<String>,
-    /// When it was taken.
+    /// When the newest snapshot was taken.
     pub saved: Option<Timestamp>,
-    /// A requested snapshot has neither been saved nor failed yet.
+    /// Whether a requested snapshot is still pending.
     pub requested: bool,
     /// Why the last attempt failed.
     pub failure: Option<BackupError>,
-    /// What needs attention.
+    /// The snapshot problems that need attention.
     pub problems: Vec<BackupProblem>,
 }
 
 /// The instants that a restore can reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Window {
-    /// The oldest.
+    /// The earliest time that can be restored.
     pub from: Timestamp,
-    /// The newest.
+    /// The latest time that can be restored.
     pub to: Timestamp,
-    /// Every instant between them, and not only those of backups.
+    /// Whether any point in the window can be restored, and not only the times of backups.
     pub continuous: bool,
 }
 
@@ -87,11 +87,11 @@ pub struct Gap {
 /// A backup or a verification that has not ended.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Activity {
-    /// When it started; absent while it waits.
+    /// When the backup or verification started; absent while it is queued.
     pub started: Option<Timestamp>,
-    /// What it does or waits for.
+    /// The current phase, or what the backup or verification waits for.
     pub phase: String,
-    /// The progress of that phase, if known.
+    /// The progress of the current phase in percent, if known.
     pub percent: Option<u8>,
 }
 
@@ -99,24 +99,24 @@ pub struct Activity {
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Verification {
-    /// The backup's id.
+    /// The ID of the verified backup.
     pub backup: String,
-    /// The backup's lineage.
+    /// The lineage of the verified backup.
     pub lineage: String,
     /// When the backup was complete, if known.
     pub taken: Option<Timestamp>,
     /// When the verification ended.
     pub at: Timestamp,
-    /// How long restoring and checking took.
+    /// How long restoring and checking took, in milliseconds.
     pub duration_ms: Millis,
     /// The checks that passed.
     pub checks: Vec<String>,
     /// What was not restored.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// Why it failed.
+    /// Why the verification failed; absent if it passed.
     pub error: Option<BackupError>,
-    /// The log index of its request.
+    /// The log index of the verification request.
     pub request: LogIndex,
 }
 
@@ -131,13 +131,13 @@ impl Verification {
 /// A condition that raises an alert.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct BackupProblem {
-    /// Which one.
+    /// The type of backup problem.
     pub kind: ProblemKind,
     /// What happened and what to do.
     pub text: String,
 }
 
-/// The kinds of [`BackupProblem`].
+/// The types of backup problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemKind {

@@ -9,13 +9,13 @@ use crate::time::Timestamp;
 /// One entry of the spec's `drills`.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct DrillScheduleView {
-    /// Its name.
+    /// The name of the scheduled drill.
     pub name: Name,
-    /// The service that it tests.
+    /// The service that the drill tests.
     pub service: Name,
-    /// Its cron expression, followed by its time zone if it has one.
+    /// The drill's cron expression, followed by its time zone if it has one.
     pub schedule: String,
-    /// When its next window opens; in the past while it waits for another drill.
+    /// When the drill's next window opens; in the past while it waits for another drill.
     pub next: Option<Timestamp>,
     /// The operation of the run in progress.
     pub running: Option<OperationId>,
@@ -23,22 +23,22 @@ pub struct DrillScheduleView {
     pub last: Option<DrillRun>,
     /// The last window without a result, if it is newer than `last`.
     pub skipped: Option<DrillSkip>,
-    /// It has had no result for too long.
+    /// Whether the drill has had no result for too long.
     pub overdue: bool,
 }
 
 /// The result of a scheduled run.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct DrillRun {
-    /// Its operation, which identifies its report.
+    /// The run's operation, which identifies its report.
     pub operation: OperationId,
-    /// When it ended.
+    /// When the run ended.
     pub ended: Timestamp,
-    /// How it ended.
+    /// The outcome of the run.
     pub result: DrillVerdict,
-    /// The longest time without an acknowledged write.
+    /// The longest time without an acknowledged write, in milliseconds.
     pub rto_ms: Option<u64>,
-    /// Acknowledged writes that were lost.
+    /// The number of acknowledged writes that were lost.
     pub lost: Option<u64>,
     /// The missed thresholds or the failure; empty if it passed.
     pub detail: String,
@@ -48,11 +48,11 @@ pub struct DrillRun {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DrillVerdict {
-    /// It met its thresholds.
+    /// The drill met its thresholds.
     Passed,
-    /// It missed a threshold.
+    /// The drill missed a threshold.
     Missed,
-    /// It could not complete its measurement.
+    /// The drill could not complete its measurement.
     Failed,
 }
 
@@ -74,10 +74,10 @@ impl DrillVerdict {
 /// A window in which the drill did not run, or was cancelled.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct DrillSkip {
-    /// When that was decided.
+    /// When the window was skipped.
     pub at: Timestamp,
     /// The stable code of `text`.
     pub code: String,
-    /// The reason.
+    /// Why the window was skipped.
     pub text: String,
 }

@@ -10,7 +10,7 @@ use crate::observed::Failure;
 /// The member that an operation stopped at.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct MemberFailure {
-    /// Its slot.
+    /// The slot of the failed member.
     pub slot: Slot,
     /// How it failed.
     #[serde(flatten)]

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 pub struct FindingView {
     /// The stable name of the check.
     pub code: String,
-    /// The service, host, receiver or platform.
+    /// The service, host, receiver or platform that the finding concerns.
     pub about: String,
-    /// What was found.
+    /// The description of the finding.
     pub text: String,
-    /// What to do about it.
+    /// How to resolve the finding.
     pub fix: String,
 }

@@ -10,7 +10,7 @@ use crate::time::Timestamp;
 pub struct JobView {
     /// The number of the newest run; 0 if there has been none.
     pub runs: u64,
-    /// The newest run has not ended.
+    /// Whether the newest run is still in progress.
     pub running: bool,
     /// The last run that ended.
     pub last: Option<JobResultView>,
@@ -23,11 +23,11 @@ pub struct JobView {
 pub struct JobResultView {
     /// The number of the run.
     pub run: u64,
-    /// When it ended.
+    /// When the run ended.
     pub ended: Timestamp,
-    /// It exited with code 0.
+    /// Whether the job exited with code 0.
     pub succeeded: bool,
-    /// Its exit code, if it exited without being stopped.
+    /// The job's exit code, if it exited without being stopped.
     pub exit_code: Option<i64>,
     /// The stable code of `text`.
     pub code: String,

@@ -11,13 +11,13 @@ use crate::time::Timestamp;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum KeptReason {
-    /// `muster service remove --keep-data`.
+    /// The service was removed with `muster service remove --keep-data`.
     Removal,
-    /// A restore replaced it.
+    /// A restore replaced the data.
     Restore,
-    /// A major upgrade replaced it.
+    /// A major upgrade replaced the data.
     Upgrade,
-    /// Other kept data was brought back in its place.
+    /// Other kept data was restored in place of this data.
     Recall,
     /// A volume that its member no longer mounts.
     Unmounted,
@@ -46,29 +46,29 @@ impl KeptReason {
 pub struct KeptView {
     /// The set's number, or `HOST/DIRECTORY`.
     pub id: String,
-    /// The service; absent if the directory does not say.
+    /// The service that the data belonged to; absent if unknown.
     pub service: Option<Name>,
     /// The service's kind; empty if unknown.
     pub kind: String,
     /// The engine's version, if it has one.
     pub version: Option<String>,
-    /// Why it was kept.
+    /// Why the data was kept.
     pub reason: KeptReason,
-    /// When.
+    /// When the data was taken out of use.
     pub at: Timestamp,
-    /// The hosts that store it.
+    /// The hosts that store the data.
     pub hosts: Vec<Name>,
-    /// The disk space that it takes on all hosts, as far as they have reported it.
+    /// The disk usage in bytes, summed over the hosts that have reported it.
     pub bytes: u64,
-    /// Whether `muster data restore` can bring it back to its service.
+    /// Whether `muster data restore` can return the data to its service.
     pub restorable: bool,
-    /// The members whose data it is.
+    /// The slots of the members that the data belonged to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub slots: Vec<Slot>,
-    /// Its volumes, as far as the hosts have reported them.
+    /// The volumes in the data, as far as the hosts have reported them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Name>,
-    /// What else is known about its origin.
+    /// Further information about the data's origin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
@@ -79,28 +79,28 @@ pub const KEPT_FILES_MAX: usize = 10_000;
 /// The files below a path of kept data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct KeptFiles {
-    /// Sorted by path.
+    /// The files, sorted by path.
     pub files: Vec<KeptFile>,
-    /// There are more; the deepest ones were left out.
+    /// Whether the list is incomplete. The most deeply nested files are omitted.
     pub truncated: bool,
 }
 
 /// One file, directory or link in kept data.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct KeptFile {
-    /// Its volume's name, followed by its path in the volume.
+    /// The volume's name, followed by the file's path in the volume.
     pub path: String,
-    /// What it is.
+    /// The type of the file.
     pub kind: KeptFileKind,
-    /// The length of a regular file.
+    /// The size of a regular file, in bytes.
     pub bytes: u64,
-    /// When it was last written.
+    /// When the file was last modified.
     pub modified: Timestamp,
     /// The target of a symbolic link.
     pub target: Option<String>,
 }
 
-/// The type of a [`KeptFile`].
+/// The type of a file in kept data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum KeptFileKind {

@@ -8,23 +8,23 @@ use crate::ids::Name;
 /// A major upgrade that can start.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct MajorUpgradeView {
-    /// The service.
+    /// The name of the service to upgrade.
     pub service: Name,
-    /// The engine's name, for people.
+    /// The display name of the engine.
     pub engine: String,
-    /// The present version.
+    /// The engine's version before the upgrade.
     pub from: String,
-    /// The new version.
+    /// The engine's version after the upgrade.
     pub to: String,
-    /// The new version's packages get no timely security updates.
+    /// Whether the new version is a preview, whose packages get no timely security updates.
     pub preview: bool,
-    /// Members are updated one at a time, and no data is kept for a way back.
+    /// Whether members are upgraded one at a time, with no data kept for a rollback.
     pub rolling: bool,
     /// The interruption to expect, and what that is based on.
     pub pause: String,
-    /// The images that it needs.
+    /// The images that the upgrade needs.
     pub images: Vec<String>,
-    /// What it does not carry over.
+    /// What the upgrade does not carry over.
     #[serde(default)]
     pub warnings: Vec<String>,
 }

@@ -3,11 +3,11 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How far such a service covers its hosts.
+/// The host coverage of a service that runs one member on every host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct PerHostView {
     /// The number of hosts that should run a member.
     pub hosts: u32,
-    /// Some of them are down or in maintenance, and the members on all others are ready.
+    /// Whether some hosts are down or in maintenance, while the members on all others are ready.
     pub awaits_hosts: bool,
 }

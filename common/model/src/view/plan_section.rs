@@ -13,9 +13,9 @@ pub type Topic = (&'static str, &'static str);
 pub struct PlanSection {
     /// Stable code of the topic.
     pub code: String,
-    /// Its heading.
+    /// The heading of the section.
     pub title: String,
-    /// Its lines.
+    /// The lines of the section.
     pub lines: Vec<String>,
 }
 

@@ -6,28 +6,28 @@ use serde::{Deserialize, Serialize};
 use crate::ids::Name;
 use crate::time::Timestamp;
 
-/// Something that is broken.
+/// A problem of a host, a service or another part of the platform.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ProblemView {
-    /// The same for as long as it lasts.
+    /// An ID that stays the same while the problem lasts.
     pub id: String,
-    /// Its type.
+    /// The type of problem.
     pub code: ProblemType,
-    /// The host, service, operation or other object.
+    /// The host, service, operation or other object that has the problem.
     pub about: String,
-    /// Clients are affected, or an operator must act now.
+    /// Whether clients are affected, or an operator must act now.
     pub urgent: bool,
-    /// When it started, if that is known.
+    /// When the problem started, if known.
     pub since: Option<Timestamp>,
-    /// One line.
+    /// A one-line description of the problem.
     pub summary: String,
-    /// Its reasons. They contain no log lines.
+    /// The reasons for the problem. They contain no log lines.
     pub details: Vec<String>,
-    /// Who acts next.
+    /// Whether the problem is expected, is being repaired, or needs an operator.
     pub handling: Handling,
     /// The next command to run.
     pub command: String,
-    /// The `id` of the problem that caused it. That one may have ended.
+    /// The `id` of the problem that caused this one. That problem may have ended.
     pub cause: Option<String>,
 }
 
@@ -35,9 +35,9 @@ pub struct ProblemView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProblemType {
-    /// Its agent is silent.
+    /// A host's agent sends no heartbeats.
     HostDown,
-    /// Its disk, network or Docker is failing.
+    /// A host's disk, network or Docker daemon is failing.
     HostImpaired,
     /// A host's disk is full, or nearly so.
     DiskFull,
@@ -92,11 +92,11 @@ pub enum ProblemType {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Handling {
-    /// It is the expected effect of an update or of maintenance.
+    /// The problem is an expected effect of an update or of maintenance.
     Planned,
-    /// Muster is repairing it.
+    /// Muster is repairing the problem.
     Repairing,
-    /// It waits for an operator.
+    /// The problem requires an operator's action.
     #[serde(other)]
     NeedsOperator,
 }
@@ -128,11 +128,11 @@ impl ProblemView {
 /// One message, and the body of a webhook request. A test message has no problems.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Notification {
-    /// The same when a delivery is repeated.
+    /// The notification's ID, which stays the same when a delivery is retried.
     pub id: String,
-    /// The platform.
+    /// The name of the platform.
     pub platform: Name,
-    /// When it was created.
+    /// When the notification was created.
     pub at: Timestamp,
     /// The problems that started.
     pub started: Vec<ProblemView>,
@@ -143,8 +143,8 @@ pub struct Notification {
 /// The result of a test message.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct DeliveryView {
-    /// The receiver.
+    /// The name of the receiver.
     pub receiver: Name,
-    /// Why it was not delivered.
+    /// Why the message was not delivered; absent on success.
     pub error: Option<String>,
 }

@@ -9,7 +9,7 @@ use crate::ids::Name;
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RehearsalView {
-    /// What it is waiting for.
+    /// What the rehearsal is waiting for.
     Progress(String),
     /// Output of the running job.
     Output(String),
@@ -20,29 +20,29 @@ pub enum RehearsalView {
 /// A job that has run against clones of its databases.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct RehearsedJobView {
-    /// Its name under `jobs`.
+    /// The job's name under `jobs`.
     pub job: Name,
-    /// Its exit code.
+    /// The job's exit code.
     pub exit_code: i64,
-    /// How long it ran.
+    /// How long the job ran, in milliseconds.
     pub duration_ms: u64,
-    /// The tables that it locked, the longest first.
+    /// The tables that the job locked, the longest lock first.
     pub locks: Vec<TableLockView>,
 }
 
 /// The locks on a table that existed before a job, and on its indexes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct TableLockView {
-    /// The database service.
+    /// The name of the database service.
     pub service: String,
-    /// The database.
+    /// The database that contains the table.
     pub database: String,
     /// The table, with its schema.
     pub table: String,
-    /// The time for which a lock would have blocked reads.
+    /// How long a lock would have blocked reads, in milliseconds.
     pub reads_blocked_ms: u64,
-    /// The time for which a lock would have blocked writes.
+    /// How long a lock would have blocked writes, in milliseconds.
     pub writes_blocked_ms: u64,
-    /// The time for which a transaction had changed or locked some of its rows.
+    /// How long a transaction held changed or locked rows of the table, in milliseconds.
     pub rows_locked_ms: u64,
 }

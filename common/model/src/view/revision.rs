@@ -16,14 +16,14 @@ pub const DEPLOY_QUEUED: &str = "deploy-queued";
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(tag = "cause", rename_all = "snake_case")]
 pub enum RevisionCause {
-    /// `muster apply`, or a command that changes a setting.
+    /// The revision was created by `muster apply`, or by a command that changes a setting.
     #[default]
     Change,
-    /// `muster deploy`.
+    /// The revision was created by `muster deploy`.
     Deploy,
-    /// A rollback.
+    /// The revision was created by a rollback.
     Rollback {
-        /// The revision that it returned to.
+        /// The revision that the rollback returned to.
         to: Revision,
     },
 }
@@ -31,26 +31,26 @@ pub enum RevisionCause {
 /// One revision of a service.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct RevisionView {
-    /// Its number.
+    /// The number of the revision.
     pub revision: Revision,
-    /// The log entry that created it; absent before 0.3.0.
+    /// The index of the log entry that created the revision; absent before 0.3.0.
     pub index: Option<LogIndex>,
-    /// When it was created.
+    /// When the revision was created.
     pub at: Option<Timestamp>,
-    /// Who created it.
+    /// Who created the revision.
     pub actor: Option<String>,
     /// What created it.
     #[serde(flatten)]
     pub cause: RevisionCause,
-    /// Its setting `image`.
+    /// The value of `image` in the revision.
     pub image: Option<String>,
     /// The commit that the image was built from.
     pub commit: Option<String>,
     /// Whether a member stayed ready for the soak time; absent if that was not recorded.
     pub served: Option<bool>,
-    /// Whether a rollback undid it.
+    /// Whether a rollback undid the revision.
     pub reverted: bool,
-    /// Whether its spec is still stored, which a rollback needs.
+    /// Whether the revision's spec is still stored, which a rollback needs.
     pub restorable: bool,
     /// The fields that differ from the revision before, if both are stored.
     pub changed: Vec<String>,
@@ -59,15 +59,15 @@ pub struct RevisionView {
 /// The revisions of a service.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HistoryView {
-    /// Newest first.
+    /// The service's revisions, newest first.
     pub revisions: Vec<RevisionView>,
     /// Whether every reachable member has the newest revision, and that has served.
     pub rolled_out: bool,
     /// Whether the update to the newest revision was cancelled.
     pub held: bool,
-    /// Whether it is an app with `build`.
+    /// Whether the service is an app with `build`.
     pub deployable: bool,
-    /// The hosts that may run its members and are up, each with its architecture.
+    /// The hosts that are up and may run the service's members, each with its architecture.
     pub hosts: BTreeMap<Name, String>,
     /// The paths at which an app's containers have a mount; absent before 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -81,7 +81,7 @@ pub struct HistoryView {
     /// Whether the SQL statements of a failed job or deploy are yet to be cancelled.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cancelling: bool,
-    /// Those that could not be cancelled.
+    /// The SQL statements of a failed job or deploy that could not be cancelled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandoned: Vec<String>,
 }
@@ -89,26 +89,26 @@ pub struct HistoryView {
 /// What a rollback would do.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct RollbackView {
-    /// The newest revision.
+    /// The newest revision before the rollback.
     pub from: Revision,
     /// The revision to return to; absent if no new revision is created.
     pub to: Option<Revision>,
-    /// An unfinished rollback is resumed.
+    /// Whether an unfinished rollback is resumed.
     pub resumes: bool,
     /// The fields that change.
     pub changes: Vec<ChangeView>,
-    /// What stays, and the options that would change it.
+    /// What the rollback leaves unchanged, and the options that would change it.
     pub notes: Vec<String>,
 }
 
-/// The spec in force.
+/// The platform's current spec, and how it differs from the last applied file.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct SpecView {
     /// The last applied file, with its variables filled in.
     pub applied: String,
-    /// That file with the changes that commands have made since.
+    /// The last applied file with the changes that commands have made since.
     pub live: serde_json::Value,
-    /// Those changes.
+    /// The changes that commands have made since the last apply.
     pub drift: Vec<ChangeView>,
     /// The images of the apps with `build`, which `apply` keeps.
     pub deployed: BTreeMap<Name, String>,
@@ -117,8 +117,8 @@ pub struct SpecView {
 /// The limits of a deployer's key.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Grant {
-    /// The apps that it may deploy.
+    /// The apps that the deployer may deploy.
     pub services: BTreeSet<Name>,
-    /// When its access ends.
+    /// When the deployer's access ends.
     pub expires: Timestamp,
 }

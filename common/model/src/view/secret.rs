@@ -11,9 +11,9 @@ pub const SECRET_NOT_SET: &str = "secret-not-set";
 /// What the spec says about a secret of applications and routes.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Declaration {
-    /// Where its value comes from.
+    /// Where the secret's value comes from.
     pub source: SecretSource,
-    /// The services that use it.
+    /// The services that use the secret.
     pub used_by: Vec<Name>,
 }
 
@@ -21,10 +21,10 @@ pub struct Declaration {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SecretSource {
-    /// Muster generates it.
+    /// Muster generates the value.
     Generated,
-    /// The operator sets it.
+    /// The operator sets the value.
     External,
-    /// It has a value, but the spec does not declare it.
+    /// The secret has a value, but the spec does not declare it.
     Undeclared,
 }

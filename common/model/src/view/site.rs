@@ -9,27 +9,27 @@ use crate::time::Timestamp;
 /// Where the clients of a gateway arrive.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct EntryView {
-    /// The gateway.
+    /// The name of the gateway service.
     pub gateway: Name,
-    /// Muster moves its DNS records or its floating address.
+    /// Whether Muster moves the gateway's DNS records or floating address.
     pub managed: bool,
     /// The hosts that clients are sent to.
     pub hosts: Vec<String>,
-    /// Their public addresses, or the floating one.
+    /// The public addresses of the hosts that clients are sent to, or the floating address.
     pub addresses: Vec<String>,
-    /// The host names of its routes.
+    /// The host names of the gateway's routes.
     pub names: Vec<String>,
 }
 
 /// A certificate in use.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct CertificateView {
-    /// `ca`, `host`, `coordinator`, `service` or `route`.
+    /// The type of holder: `ca`, `host`, `coordinator`, `service` or `route`.
     pub what: String,
-    /// Its holder.
+    /// The name of the certificate's holder.
     pub name: String,
-    /// When it expires.
+    /// When the certificate expires.
     pub expires: Timestamp,
-    /// When Muster renews it; absent if an operator must.
+    /// When Muster renews the certificate; absent if an operator must.
     pub renews: Option<Timestamp>,
 }

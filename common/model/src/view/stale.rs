@@ -15,10 +15,10 @@ pub const NO_QUORUM_HINT: &str = "start the missing coordinators or their hosts 
 pub struct Staleness {
     /// The address of the coordinator that responded.
     pub coordinator: String,
-    /// The time since a quorum last confirmed its state.
+    /// The time since a quorum last confirmed the coordinator's state, in milliseconds.
     pub age_ms: Millis,
-    /// How long it has tried to reach a quorum.
+    /// How long the coordinator has tried to reach a quorum, in milliseconds.
     pub waited_ms: Millis,
-    /// The hosts whose agents are in contact with it now.
+    /// The hosts whose agents are in contact with the coordinator now.
     pub reachable_hosts: Vec<Name>,
 }

@@ -9,22 +9,22 @@ use crate::time::{Millis, Timestamp};
 /// The standby of one member.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct StandbyView {
-    /// The member.
+    /// The slot of the member whose volumes are copied.
     pub slot: Slot,
     /// The host that has the copy; absent if none fits.
     pub host: Option<String>,
     /// The instant that the copy shows; absent until the first one is complete.
     pub as_of: Option<Timestamp>,
-    /// It is older than `max_loss`, or has been missing for that long.
+    /// Whether the copy is older than `max_loss`, or has been missing for that long.
     pub stale: bool,
-    /// It would take over without an operator now.
+    /// Whether the standby would now take over automatically.
     pub automatic: bool,
-    /// The disk space of the volumes.
+    /// The disk usage of the volumes, in bytes.
     pub bytes: u64,
-    /// Their files and directories.
+    /// The number of files and directories in the volumes.
     pub files: u64,
-    /// The length of the latest freeze.
+    /// How long the member was last frozen for the copy, in milliseconds.
     pub freeze_ms: Option<Millis>,
-    /// Why it is not being updated.
+    /// Why the copy is not being updated.
     pub problem: Option<String>,
 }

@@ -9,40 +9,40 @@ use crate::time::Timestamp;
 /// One measurement of all selected members.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct TopView {
-    /// When it was taken.
+    /// When the measurement was taken.
     pub at: Timestamp,
     /// The members that should be running, by slot.
     pub members: Vec<MemberUsageView>,
 }
 
-/// The use and the limits of one member.
+/// The resource usage and limits of one member.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct MemberUsageView {
-    /// Its slot.
+    /// The slot that the member occupies.
     pub slot: Slot,
-    /// Its number.
+    /// The ID of the member.
     pub member: MemberId,
-    /// The name of its host.
+    /// The name of the member's host.
     pub host: Name,
-    /// Its CPU limit in thousandths of a core, if it has one.
+    /// The member's CPU limit in thousandths of a core, if it has one.
     pub cpu_limit_millis: Option<u32>,
-    /// Its memory limit, if it has one.
+    /// The member's memory limit in bytes, if it has one.
     pub memory_limit_bytes: Option<u64>,
-    /// What it uses.
+    /// The member's measured CPU and memory usage.
     pub usage: Option<Usage>,
     /// Why `usage` is absent.
     pub unavailable: Option<UsageUnavailable>,
-    /// For a PostgreSQL replica: the WAL that it had not replayed at its last report.
+    /// For a PostgreSQL replica: the bytes of WAL that it had not replayed at its last report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_bytes: Option<u64>,
 }
 
-/// What a container uses.
+/// The CPU and memory usage of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Usage {
-    /// Thousandths of a core, averaged over half a second.
+    /// CPU usage in thousandths of a core, averaged over half a second.
     pub cpu_millis: u32,
-    /// Memory, without the inactive file cache.
+    /// Memory usage in bytes, without the inactive file cache.
     pub memory_bytes: u64,
 }
 
@@ -50,13 +50,13 @@ pub struct Usage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UsageUnavailable {
-    /// Its container is not running.
+    /// The member's container is not running.
     NotRunning,
-    /// Its agent is not connected, or did not respond in time.
+    /// The host's agent is not connected, or did not respond in time.
     NoResponse,
-    /// Its agent cannot measure on request.
+    /// The host's agent is too old to measure on request.
     AgentTooOld,
-    /// Its agent could not read the container's cgroup, or the cause is unknown to this version.
+    /// The agent could not read the container's cgroup, or the cause is unknown to this version.
     #[serde(other)]
     NotMeasured,
 }

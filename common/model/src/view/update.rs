@@ -17,13 +17,13 @@ pub struct UpdateView {
     pub code: String,
     /// What the update changes.
     pub reason: String,
-    /// What is at risk without it.
+    /// What is at risk without the update.
     pub severity: Severity,
-    /// What taking it does to the service.
+    /// The disruption that the update causes.
     pub cost: Cost,
-    /// It cannot be undone, and is taken only by name.
+    /// Whether the update cannot be undone. Such an update must be requested by name.
     pub irreversible: bool,
-    /// The image of Muster that has to be rebuilt for it.
+    /// The image of Muster that must be rebuilt for the update.
     pub rebuild: Option<String>,
 }
 
@@ -72,11 +72,11 @@ impl Severity {
     }
 }
 
-/// What an update does to a service, the least first.
+/// The disruption that an update causes, from least to most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cost {
-    /// No container restarts.
+    /// The update restarts no container.
     Reload,
     /// Members restart one at a time, and a primary is switched over.
     RollingRestart,
@@ -113,9 +113,9 @@ pub struct TakenView {
 pub struct OwnImageView {
     /// The service, which can be a child service.
     pub service: Name,
-    /// The service's kind.
+    /// The kind of service, such as `postgres`.
     pub kind: Name,
-    /// The image's name.
+    /// The name of the image.
     pub image: String,
     /// What rolling out another build does to the service.
     pub cost: Cost,
@@ -128,10 +128,10 @@ pub struct OwnImageView {
 /// One build of an image.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct BuildView {
-    /// Its fingerprint or digest.
+    /// The build's fingerprint or digest.
     pub content: Content,
-    /// When and from what it was built.
+    /// When and from what the image was built.
     pub build: Build,
-    /// Its Debian packages, if they were requested.
+    /// The image's Debian packages, if they were requested.
     pub packages: Packages,
 }

@@ -1,5 +1,4 @@
-//! What coordinators, agents and the CLI send each other as JSON: anything is an error or a value, and a value is the
-//! same when it is written and read again.
+//! Property tests of the JSON wire types: any input is rejected, or parses to a value that round-trips.
 
 use std::fmt::{Debug, Display};
 use std::path::Path;
@@ -23,7 +22,7 @@ fn target(name: &'static str) -> Target {
     Target::new(name, env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Whether it could be read.
+/// Checks the round trip, and returns whether the bytes parse as `T`.
 fn read<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) -> bool {
     let Ok(value) = serde_json::from_slice::<T>(bytes) else { return false };
     let written = serde_json::to_vec(&value).expect("plain data has a JSON form");
@@ -33,7 +32,7 @@ fn read<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) -> bo
     true
 }
 
-/// As every type that travels; how many of them took it.
+/// Returns how many wire types the bytes parse as.
 fn read_all(bytes: &[u8]) -> usize {
     let readers = [
         read::<Report>,
@@ -57,7 +56,7 @@ fn read_all(bytes: &[u8]) -> usize {
     readers.iter().filter(|read| read(bytes)).count()
 }
 
-/// What kinds really render, beside the corpus.
+/// The corpus and the golden renderings of the kinds.
 fn seeds() -> Vec<Vec<u8>> {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
     let mut seeds = target("json").seeds();
@@ -88,7 +87,7 @@ fn bytes_of_any_form_are_an_error_or_a_value() {
     });
 }
 
-/// Printed, it is read as the same; another text that is read as it is printed as one spelling.
+/// Checks that a parsed value round-trips through its text form.
 fn text_of<T: FromStr<Err: Display> + Display + PartialEq + Debug>(text: &str) {
     match text.parse::<T>() {
         Ok(value) => assert_eq!(value.to_string().parse::<T>().ok(), Some(value), "{text:?}"),

@@ -1,4 +1,4 @@
-//! Host plans: with nothing but what the first coordinators knew, and with all that there is now.
+//! Sample host plans, from the first format to the current one.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,5 +1,4 @@
-//! What programs of different versions send each other as JSON, as committed bytes: today's programs read each
-//! format that ever landed, and lose nothing of it.
+//! Checks against committed fixtures that this version reads every earlier JSON wire format without loss.
 
 mod host_plan;
 mod report;
@@ -16,8 +15,8 @@ fn name(text: &str) -> Name {
     Name::new(text).expect("a name")
 }
 
-/// One value for each format, the first one first. `MUSTER_BLESS=1` writes the bytes that are missing, never those
-/// of a format that has landed: a new field is shown by another value, not by a change of these.
+/// Compares one value per format, oldest first, with its fixture. `MUSTER_BLESS=1` writes missing fixtures but never changes
+/// an existing one: cover a new field with a new value.
 fn holds<T: Serialize + DeserializeOwned + PartialEq + Debug>(what: &str, formats: &[T]) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
     for (format, value) in (1..).zip(formats) {

@@ -1,4 +1,4 @@
-//! Agents' reports: with nothing but what the first agents knew, and with all that there is now.
+//! Sample agent reports, from the first format to the current one.
 
 use std::net::Ipv4Addr;
 
