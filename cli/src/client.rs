@@ -1,7 +1,9 @@
 //! Talks to the coordinators: any that answers, the leader where it must be, until the answer is there or time is up.
 //! Knows no command.
 
+mod group;
 mod last_known;
+mod tunnel;
 
 use std::any::Any;
 use std::net::IpAddr;
@@ -36,11 +38,11 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
+use self::tunnel::Tunnels;
 use crate::age::utc;
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
-use crate::provision::record::Record;
-use crate::provision::tunnel::Tunnels;
+use crate::setup::record::Record;
 
 /// How long a call is tried again while no coordinator can answer it.
 pub const PATIENCE: Duration = Duration::from_secs(10);

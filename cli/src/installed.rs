@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 
+use crate::elf::Architecture;
 use crate::exit::{Exit, Failure};
-use crate::provision::elf::Architecture;
 
 /// Names the directory of the binaries, and disables the search beside this executable.
 const BIN_DIR: &str = "MUSTER_BIN_DIR";
@@ -96,7 +96,7 @@ impl Installation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::provision::elf::tests::header;
+    use crate::elf::tests::header;
 
     fn write(path: &Path, bytes: &[u8]) {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();

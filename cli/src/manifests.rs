@@ -6,10 +6,9 @@ use muster_model::view::Diagnostic;
 use muster_spec::catalog::{self, Bundle, MANIFESTS_MAX, Manifest, SUPPLIED_LEN_MAX, Supplied};
 
 use crate::args::ScopeArgs;
-use crate::diagnostics;
 use crate::exit::Failure;
 use crate::output::Paint;
-use crate::spec_file::SpecFile;
+use crate::spec_file::{SpecFile, diagnostics};
 
 /// One of an operator's manifests.
 pub struct Listed {

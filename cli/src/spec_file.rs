@@ -1,6 +1,8 @@
 //! Reads a spec or drill file: from disk or standard input, bounded, with `${ENV}` filled in. Does not judge it.
 //! `$${ENV}` becomes `${ENV}`, for whoever reads it later: a shell, for example.
 
+pub mod diagnostics;
+
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -9,7 +11,6 @@ use anyhow::{Context, Result};
 use muster_model::view::Diagnostic;
 use muster_runtime::rpc::SPEC_MAX;
 
-use crate::diagnostics;
 use crate::exit::{Exit, Failure};
 use crate::output::Paint;
 

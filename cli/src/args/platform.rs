@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use muster_model::ids::Name;
 use muster_model::spec::{Detection, Span};
 
-use crate::provision::destination::{HostArgument, Overrides};
+use crate::ssh::destination::{HostArgument, Overrides};
 
 /// `platform ...`
 #[derive(Debug, Subcommand)]
@@ -110,7 +110,7 @@ pub struct UpgradeArgs {
     pub ssh: bool,
     /// [USER@]HOST[:PORT] of hosts whose SSH destination is not remembered, or has changed
     #[arg(value_name = "HOST", requires = "ssh")]
-    pub hosts: Vec<crate::provision::destination::Destination>,
+    pub hosts: Vec<crate::ssh::destination::Destination>,
     /// With --ssh: longest wait for the platform to be healthy after each step
     #[arg(long, default_value = "5m", value_name = "SPAN", requires = "ssh")]
     pub timeout: Span,

@@ -7,7 +7,7 @@ use muster_model::ids::Name;
 use muster_model::time::Timestamp;
 
 use super::SetupArgs;
-use crate::provision::destination::{HostArgument, Overrides};
+use crate::ssh::destination::{HostArgument, Overrides};
 
 /// Arguments of `recover`.
 #[derive(Debug, Args)]

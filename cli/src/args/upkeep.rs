@@ -6,7 +6,7 @@ use clap::Args;
 use muster_model::spec::Span;
 
 use super::SshArgs;
-use crate::provision::destination::Destination;
+use crate::ssh::destination::Destination;
 
 /// Arguments of `update`.
 #[derive(Debug, Args)]

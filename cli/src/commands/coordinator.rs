@@ -1,19 +1,16 @@
 //! `muster coordinator`: those who decide.
 
-use std::sync::{Mutex, PoisonError};
-
 use anyhow::Result;
-use muster_model::view::{CoordinatorDetail, GroupView};
-use muster_proto::control::{CoordinatorsRequest, RemoveCoordinatorRequest};
-use tonic::Status;
+use muster_model::view::CoordinatorDetail;
+use muster_proto::control::RemoveCoordinatorRequest;
 
 use crate::app::App;
 use crate::args::CoordinatorCommand;
 use crate::ask::Care;
-use crate::client::{Client, Control, PATIENCE, decode};
+use crate::client::PATIENCE;
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone, clean};
-use crate::provision::record::Record;
+use crate::setup::record::Record;
 
 pub async fn run(app: &App, command: CoordinatorCommand) -> Result<Exit> {
     match command {
@@ -22,29 +19,8 @@ pub async fn run(app: &App, command: CoordinatorCommand) -> Result<Exit> {
     }
 }
 
-/// The word of a majority, if there is one. A coordinator that is cut off from the others says that they are gone: only if
-/// nobody knows better that is the answer.
-pub(crate) async fn fetch(client: &Client) -> Result<GroupView> {
-    let alone = Mutex::new(None);
-    let ask = async |mut control: Control| {
-        let reply = control.coordinators(CoordinatorsRequest {}).await?;
-        match decode::<GroupView>(reply.get_ref()) {
-            Ok(group) if !group.agreed => {
-                *alone.lock().unwrap_or_else(PoisonError::into_inner) = Some(group);
-                Err(Status::unavailable("the coordinators have no quorum"))
-            }
-            _ => Ok(reply),
-        }
-    };
-    let asked = client.call(PATIENCE, ask).await;
-    match (asked, alone.into_inner().unwrap_or_else(PoisonError::into_inner)) {
-        (Err(_), Some(group)) => Ok(group),
-        (asked, _) => decode(&asked?),
-    }
-}
-
 async fn list(app: &App) -> Result<Exit> {
-    let group = fetch(&app.client()?).await?;
+    let group = app.client()?.group().await?;
     if app.console.is_json() {
         app.console.json(&group)?;
         return Ok(Exit::Ok);
@@ -95,7 +71,7 @@ fn row(one: &CoordinatorDetail) -> [String; 9] {
 
 async fn remove(app: &App, wanted: &str) -> Result<Exit> {
     let client = app.client()?;
-    let group = fetch(&client).await?;
+    let group = client.group().await?;
     if !group.agreed {
         let message = "the coordinators have no quorum, so nothing can be changed";
         return Err(Failure::new(Exit::Refused, message)

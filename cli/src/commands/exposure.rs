@@ -19,9 +19,9 @@ use super::plan;
 use crate::app::App;
 use crate::args::ExposureArgs;
 use crate::client::PATIENCE;
-use crate::diagnostics;
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone};
+use crate::spec_file::diagnostics;
 
 /// Connections that are tried at once: below the usual limit of 1,024 files of a process.
 const AT_ONCE: usize = 256;

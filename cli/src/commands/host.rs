@@ -3,14 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use muster_model::ids::{HostId, Name};
+use muster_model::ids::Name;
 use muster_model::spec::Span;
-use muster_model::view::{
-    HostView, KeptView, Liveness, MemberView, OperationState, PlatformView, Scheduling,
-};
+use muster_model::view::{HostView, KeptView, Liveness, MemberView, OperationState, Scheduling};
 use muster_proto::control::{
-    KeptDataRequest, ReleaseBrakeRequest, RemoveHostRequest, RevokeRequest, SetSchedulingRequest,
-    SettleHostRequest,
+    KeptDataRequest, ReleaseBrakeRequest, RemoveHostRequest, RevokeRequest, SettleHostRequest,
 };
 use serde::Serialize;
 
@@ -18,6 +15,7 @@ use crate::app::App;
 use crate::args::HostCommand;
 use crate::ask::Care;
 use crate::client::{Client, PATIENCE, decode};
+use crate::commands::host_state::{find, named, set};
 use crate::commands::{explain, host_add, maintenance, operator};
 use crate::exit::{Exit, Failure};
 use crate::images::lookup::is_unknown_call;
@@ -114,38 +112,6 @@ fn details(host: &HostView) -> String {
         text.push_str(&format!("{}: {}\n", clean(&condition.code), clean(&condition.text)));
     }
     text
-}
-
-pub fn find<'a>(view: &'a PlatformView, name: &Name) -> Result<&'a HostView> {
-    let is_it = |host: &&HostView| host.name == *name || host.id.as_str() == name.as_str();
-    view.hosts.iter().find(is_it).ok_or_else(|| {
-        let known = view.hosts.iter().map(|host| host.name.as_str());
-        let hint = match muster_spec::nearest(name.as_str(), known) {
-            Some(near) => format!("did you mean `{near}`?"),
-            None => "`muster host ls` lists the hosts".to_owned(),
-        };
-        Failure::new(Exit::Error, format!("no host `{name}`")).code("not-found").hint(hint).into()
-    })
-}
-
-/// The name of a host that may be called by its id: the coordinators look for names only.
-pub async fn named(client: &Client, host: &Name) -> Result<Name> {
-    if HostId::new(host.as_str()).is_err() {
-        return Ok(host.clone());
-    }
-    Ok(find(&client.status(PATIENCE).await?, host)?.name.clone())
-}
-
-pub async fn set(client: &Client, name: &Name, word: &str, accept_outage: bool) -> Result<u64> {
-    let request = SetSchedulingRequest {
-        caller: client.caller(),
-        host: name.to_string(),
-        scheduling: word.to_owned(),
-        accept_outage,
-    };
-    let changed =
-        client.call(PATIENCE, async |mut control| control.set_scheduling(request.clone()).await).await?;
-    Ok(changed.index)
 }
 
 /// Lets the coordinators empty it, and says what stays and why.

@@ -8,15 +8,15 @@ use crate::app::App;
 use crate::args::AddArgs;
 use crate::client::{Client, PATIENCE};
 use crate::exit::Exit;
-use crate::pages::setup as page;
 use crate::provision::board::Board;
-use crate::provision::checks::{self, Problem, Target, UNCHANGED, require_none};
+use crate::provision::checks::{self, Target, UNCHANGED, require_none};
 use crate::provision::join::Setup;
 use crate::provision::payload::Payload;
-use crate::provision::record::Record;
+use crate::provision::problem::Problem;
 use crate::provision::server::{self, Server};
-use crate::provision::settings::{self, Settings};
-use crate::provision::{self, ports};
+use crate::provision::{self, ports, summary, tuning};
+use crate::setup::record::Record;
+use crate::setup::settings::Settings;
 
 pub async fn run(app: &App, args: &AddArgs) -> Result<Exit> {
     provision::resumable(Box::pin(add(app, args))).await
@@ -42,12 +42,13 @@ async fn add(app: &App, args: &AddArgs) -> Result<Exit> {
     problems.extend(servers.iter().filter_map(|server| collision(server, record.settings.as_ref()?)));
     let measured = measure(&servers, &view, &mut problems).await?;
     require_none(problems, &args.setup.skip_check, UNCHANGED)?;
-    console.note(page::plan(&servers, console.err_paint));
+    console.note(summary::plan(&servers, console.err_paint));
     if args.setup.check {
-        return page::report(console, &servers, None, &[], "All checks passed. Nothing was changed.");
+        return summary::report(console, &servers, None, &[], "All checks passed. Nothing was changed.");
     }
 
-    record.remember(&servers, !record.tunnels.is_empty());
+    let tunnel = !record.tunnels.is_empty();
+    server::remember(&mut record, &servers, tunnel);
     if let Err(error) = record.store(&path) {
         console.note(format!("warning: the SSH destinations are not remembered: {error}"));
     }
@@ -61,11 +62,17 @@ async fn add(app: &App, args: &AddArgs) -> Result<Exit> {
     drop(board);
 
     let voters = client.status(PATIENCE).await?.coordinators.iter().filter(|one| one.voter).count();
-    page::report(console, &servers, None, &warnings, &page::added(&view.platform, &servers, hosts, voters))
+    summary::report(
+        console,
+        &servers,
+        None,
+        &warnings,
+        &summary::added(&view.platform, &servers, hosts, voters),
+    )
 }
 
 fn collision(server: &Server, settings: &Settings) -> Option<Problem> {
-    let (route, subnet) = settings.collision(server)?;
+    let (route, subnet) = tuning::collision(settings, server)?;
     let message = format!("its route to {route} overlaps the platform's subnet {subnet}");
     let fix =
         "move the host to another network; if the spec no longer uses that subnet, pass --skip-check subnets";
@@ -81,5 +88,5 @@ async fn measure(servers: &[Server], view: &PlatformView, problems: &mut Vec<Pro
     let paths = ports::from_hosts(servers, &running).await?;
     problems.extend(ports::closed(servers, &paths, true));
     problems.extend(ports::closed(servers, &ports::from_hosts(servers, &new).await?, false));
-    Ok(settings::timings(paths.iter().filter_map(|path| path.round_trip).max(), false))
+    Ok(tuning::timings(paths.iter().filter_map(|path| path.round_trip).max(), false))
 }

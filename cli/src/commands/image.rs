@@ -13,7 +13,7 @@ use crate::archive::image::Image;
 use crate::archive::{self, Archive};
 use crate::args::{ImageCommand, PushArgs};
 use crate::client::{Client, PATIENCE, decode};
-use crate::commands::host;
+use crate::commands::host_state;
 use crate::exit::Exit;
 use crate::images::recipes::{self, Recipe};
 use crate::images::transfer::{self, Target, said};
@@ -81,7 +81,7 @@ async fn known(client: &Client, hosts: &[Name]) -> Result<Vec<Name>> {
         return Ok(Vec::new());
     }
     let view = client.status(PATIENCE).await?;
-    hosts.iter().map(|name| host::find(&view, name).map(|host| host.name.clone())).collect()
+    hosts.iter().map(|name| host_state::find(&view, name).map(|host| host.name.clone())).collect()
 }
 
 fn shown(app: &App, view: &PushView) -> Result<()> {

@@ -13,7 +13,7 @@ use crate::args::{ComposeArgs, ImportCommand};
 use crate::exit::{Exit, Failure};
 use crate::import::{self, Imported, Level, Options, Secret, SecretSource};
 use crate::output::{Tone, clean};
-use crate::provision::record::Record;
+use crate::setup::record::Record;
 
 /// The code of a project that cannot be imported.
 const INVALID_COMPOSE: &str = "invalid-compose";

@@ -8,8 +8,8 @@ use crate::app::App;
 use crate::args::InitArgs;
 use crate::exit::Exit;
 use crate::profiles::Choice;
-use crate::provision::record::Record;
-use crate::provision::settings::Settings;
+use crate::setup::record::Record;
+use crate::setup::settings::Settings;
 
 /// The line of the templates that stands for the platform's name and settings.
 const PLACEHOLDER: &str = "platform: PLATFORM\n";

@@ -9,7 +9,7 @@ use muster_model::reason;
 use muster_model::view::{ExplainView, HealthWord, HostView, Liveness, PlatformView, Scheduling};
 use tokio::time::Instant;
 
-use super::{explain, host};
+use super::{explain, host_state};
 use crate::app::App;
 use crate::args::{MaintenanceArgs, RebootArgs};
 use crate::ask::Care;
@@ -36,9 +36,9 @@ pub async fn maintenance(app: &App, args: &MaintenanceArgs) -> Result<Exit> {
     let care = if args.accept_outage { Care::Destructive(name.as_str()) } else { Care::Disruptive };
     app.agree(care, &question)?;
     let client = app.client()?;
-    let name = &host::named(&client, name).await?;
+    let name = &host_state::named(&client, name).await?;
     let begin = Instant::now();
-    host::set(&client, name, "maintenance", args.accept_outage).await?;
+    host_state::set(&client, name, "maintenance", args.accept_outage).await?;
     if args.wait.detach {
         if app.console.is_json() {
             app.console.json(&serde_json::json!({ "host": name, "rests": false }))?;
@@ -67,7 +67,7 @@ pub async fn reboot(app: &App, args: &RebootArgs) -> Result<Exit> {
     let hosts: Vec<&HostView> = if args.all {
         view.hosts.iter().collect()
     } else {
-        args.hosts.iter().map(|name| host::find(&view, name)).collect::<Result<_>>()?
+        args.hosts.iter().map(|name| host_state::find(&view, name)).collect::<Result<_>>()?
     };
     if let Some(own) = hosts.iter().find(|host| is_this_machine(host)) {
         return Err(would_end_itself(&own.name));
@@ -127,11 +127,11 @@ fn would_end_itself(name: &Name) -> anyhow::Error {
 async fn one(app: &App, client: &Client, name: &Name, args: &RebootArgs) -> Result<()> {
     let span = Duration::from_millis(args.timeout.0.0);
     well(app, client, name, Instant::now() + span).await?;
-    let was = host::find(&client.status(WATCHING).await?, name)?.scheduling;
-    host::set(client, name, "maintenance", args.accept_outage).await?;
+    let was = host_state::find(&client.status(WATCHING).await?, name)?.scheduling;
+    host_state::set(client, name, "maintenance", args.accept_outage).await?;
     rest(app, client, name, Instant::now() + span).await?;
     let view = client.status(WATCHING).await?;
-    let before = host::find(&view, name)?;
+    let before = host_state::find(&view, name)?;
     let command = args.command.replace("{host}", before.name.as_str()).replace("{address}", &before.address);
     // A connection that the reboot cuts looks like a failure: what counts is that its agent starts anew.
     let failed = shell::run(&app.console, &command).await.err();
@@ -150,7 +150,7 @@ pub(super) async fn leave(client: &Client, name: &Name, was: Scheduling) -> Resu
         Scheduling::Draining => "draining",
         Scheduling::Open | Scheduling::Maintenance => "open",
     };
-    host::set(client, name, word, false).await.map(drop)
+    host_state::set(client, name, word, false).await.map(drop)
 }
 
 /// Waits until nothing of the platform runs on the host.
@@ -158,7 +158,7 @@ pub(super) async fn rest(app: &App, client: &Client, name: &Name, deadline: Inst
     let mut progress = Progress::new(&app.console);
     loop {
         let status = client.status(WATCHING).await?;
-        if host::find(&status, name)?.rests {
+        if host_state::find(&status, name)?.rests {
             progress.end(name.as_str());
             return Ok(());
         }
@@ -198,7 +198,7 @@ pub(super) async fn back(
     let (name, mut progress, begin) = (&before.name, Progress::new(&app.console), Instant::now());
     loop {
         let status = client.status(WATCHING).await?;
-        let now = host::find(&status, name)?;
+        let now = host_state::find(&status, name)?;
         if now.run != before.run && now.liveness == Liveness::Ready {
             progress.end(name.as_str());
             return Ok(());

@@ -11,8 +11,8 @@ use crate::client::{Client, PATIENCE, decode_json};
 use crate::console::Console;
 use crate::exit::{Exit, Failure, INVALID_SPEC};
 use crate::output::Tone;
-use crate::spec_file::SpecFile;
-use crate::{diagnostics, images, manifests, pages};
+use crate::spec_file::{SpecFile, diagnostics};
+use crate::{images, manifests, pages};
 
 pub async fn run(app: &App, path: &str, scope: &ScopeArgs) -> Result<Exit> {
     let file = manifests::read_spec(path, scope, app.console.err_paint)?;

@@ -17,19 +17,19 @@ use crate::args::{CreateArgs, PlatformCommand};
 use crate::client::{Client, WATCHING};
 use crate::contexts::Contexts;
 use crate::exit::{Exit, Failure};
-use crate::pages::setup as page;
 use crate::provision::board::Board;
-use crate::provision::checks::{self, Problem, Target, UNCHANGED, require_none};
-use crate::provision::destination::HostArgument;
+use crate::provision::checks::{self, Target, UNCHANGED, require_none};
 use crate::provision::facts::Facts;
 use crate::provision::join::{self, STARTUP, Setup};
 use crate::provision::payload::Payload;
 use crate::provision::ports::{self, State};
-use crate::provision::record::Record;
+use crate::provision::problem::Problem;
 use crate::provision::server::{self, Server};
-use crate::provision::settings::{self, Settings};
-use crate::provision::{self, COORDINATOR, COORDINATOR_PORT, first};
+use crate::provision::{self, COORDINATOR, COORDINATOR_PORT, first, summary, tuning};
+use crate::setup::record::Record;
+use crate::setup::settings::Settings;
 use crate::spec_file::SpecFile;
+use crate::ssh::destination::HostArgument;
 
 /// How long a platform that may be only half created gets to respond.
 const EXISTING: Duration = Duration::from_secs(5);
@@ -112,9 +112,9 @@ async fn create(app: &App, args: &CreateArgs) -> Result<Exit> {
     let text = if args.setup.check {
         "All checks passed. Nothing was changed.".to_owned()
     } else {
-        page::created(&plan.name, &plan.servers, &store.path, store.stored_as.is_some())
+        summary::created(&plan.name, &plan.servers, &store.path, store.stored_as.is_some())
     };
-    page::report(&app.console, &plan.servers, Some(&plan.settings), &warnings, &text)
+    summary::report(&app.console, &plan.servers, Some(&plan.settings), &warnings, &text)
 }
 
 /// Creates the platform, with the `preferred` subnets if they fit the hosts. Prints only progress.
@@ -130,7 +130,8 @@ pub(super) async fn establish(
     let mut record = Record::load(&store.path)?;
     record.use_ssh_config(args.setup.ssh.ssh_config.as_deref())?;
     let mut plan = plan(app, args, name, &store, &payload, &mut record).await?;
-    let fits = |wanted: &Settings| plan.servers.iter().all(|server| wanted.collision(server).is_none());
+    let fits =
+        |wanted: &Settings| plan.servers.iter().all(|server| tuning::collision(wanted, server).is_none());
     if let Some(mut wanted) = preferred.filter(|wanted| record.settings.is_none() && fits(wanted)) {
         (wanted.timings, wanted.mesh.mtu) =
             (plan.settings.timings, wanted.mesh.mtu.min(plan.settings.mesh.mtu));
@@ -138,7 +139,7 @@ pub(super) async fn establish(
     }
     let Plan { name, servers, settings, .. } = &plan;
     console.note(
-        page::plan(servers, console.err_paint) + &page::choices(settings, plan.round_trip, plan.tunnel),
+        summary::plan(servers, console.err_paint) + &summary::choices(settings, plan.round_trip, plan.tunnel),
     );
     if args.setup.check {
         return Ok(Established { plan, store, warnings: Vec::new() });
@@ -148,7 +149,7 @@ pub(super) async fn establish(
         contexts.prepare()?;
     }
     record.settings = Some(settings.clone());
-    record.remember(servers, plan.tunnel);
+    server::remember(&mut record, servers, plan.tunnel);
     record.store(&store.path)?;
     let board = Board::new(console);
     let (needs_mesh, skipped) = (servers.len() > 1, &args.setup.skip_check);
@@ -222,9 +223,9 @@ async fn plan(
     };
     require_none(problems, &args.setup.skip_check, UNCHANGED)?;
 
-    let measured = settings::timings(round_trip, servers.iter().all(|server| server.facts.is_bare_metal));
+    let measured = tuning::timings(round_trip, servers.iter().all(|server| server.facts.is_bare_metal));
     let timings = identity.map(|identity| identity.timings).or(args.setup.timings).unwrap_or(measured);
-    let settings = record.settings.clone().map_or_else(|| Settings::choose(&servers, timings), Ok)?;
+    let settings = record.settings.clone().map_or_else(|| tuning::choose(&servers, timings), Ok)?;
     Ok(Plan { name, servers, first, settings, round_trip, tunnel })
 }
 

@@ -1,14 +1,12 @@
 //! `muster restore`: finds the backup, states what will happen, and follows the operation.
 
 use anyhow::Result;
-use muster_model::backup::{BackupInfo, Source};
 use muster_model::ids::{Name, OperationId};
 use muster_model::time::Timestamp;
 use muster_model::view::RestoreResult;
 use muster_proto::control::{RestoreRequest, Started};
-use serde::Deserialize;
 
-use super::backup::list::{Listing, backups_of};
+use super::backup::list::{Listing, Resolved, backups_of};
 use super::backup::repository::query;
 use super::op;
 use crate::age::utc;
@@ -18,18 +16,6 @@ use crate::ask::Care;
 use crate::client::{Client, PATIENCE};
 use crate::exit::{Exit, Failure};
 use crate::output::clean;
-
-/// What the repository has for a requested restore.
-#[derive(Debug, Deserialize)]
-pub struct Resolved {
-    pub source: Source,
-    /// The backup that the restore starts from.
-    pub backup: BackupInfo,
-    /// The instant that it reaches; absent = the end of the log archive.
-    pub instant: Option<Timestamp>,
-    /// The end of the log archive, if there is one.
-    pub archived_to: Option<Timestamp>,
-}
 
 /// Reads the repository, and fails if it cannot provide this state.
 pub async fn resolve(

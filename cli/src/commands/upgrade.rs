@@ -4,12 +4,11 @@ use anyhow::Result;
 use muster_model::view::{CoordinatorDetail, GroupView, HostView, Liveness, PlatformView};
 use serde::Serialize;
 
-use super::coordinator;
 use crate::app::App;
 use crate::client::{Client, PATIENCE};
+use crate::elf::version_numbers;
 use crate::exit::{Exit, Failure};
 use crate::output::{Paint, Table, Tone, clean};
-use crate::provision::elf::version_numbers;
 
 const AGENT: &str = "muster-agent";
 const COORDINATOR: &str = "muster-coordinator";
@@ -26,7 +25,7 @@ struct Step {
 
 pub async fn run(app: &App, to: &str, back: bool) -> Result<Exit> {
     let client = app.client()?;
-    let group = coordinator::fetch(&client).await?;
+    let group = client.group().await?;
     if let Some(why) = unsafe_now(&group) {
         let hint = "wait until `muster coordinator ls` shows all as reachable; for a lost coordinator see \
             docs/guides/coordinators.md";
@@ -51,7 +50,7 @@ pub async fn run(app: &App, to: &str, back: bool) -> Result<Exit> {
 
 /// An older coordinator would report that nothing is pending, because it does not know this version's fixes.
 pub(super) async fn require_done(client: &Client) -> Result<()> {
-    let (own, group) = (env!("CARGO_PKG_VERSION"), coordinator::fetch(client).await?);
+    let (own, group) = (env!("CARGO_PKG_VERSION"), client.group().await?);
     let mut versions = group.coordinators.iter().filter_map(|one| one.version.as_deref());
     let Some(older) = versions.find(|version| version_numbers(version) < version_numbers(own)) else {
         return Ok(());

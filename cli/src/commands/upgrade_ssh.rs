@@ -8,17 +8,17 @@ use muster_model::ids::Name;
 use muster_model::view::{GroupView, HealthWord, Liveness, PlatformView};
 use serde::Serialize;
 
-use super::{coordinator, upgrade};
+use super::upgrade;
 use crate::app::App;
 use crate::args::UpgradeArgs;
 use crate::ask::Care;
 use crate::client::{Client, PATIENCE};
+use crate::elf::version_numbers;
 use crate::exit::{self, Exit, Failure};
 use crate::output::{Table, Tone, clean};
 use crate::pages;
 use crate::provision::board::Board;
 use crate::provision::checks::{self, UNCHANGED, require_none};
-use crate::provision::elf::version_numbers;
 use crate::provision::join::retry;
 use crate::provision::machines::{Machine, connect};
 use crate::provision::payload::{Binary, Payload};
@@ -49,7 +49,7 @@ async fn upgrade(app: &App, args: &UpgradeArgs) -> Result<Exit> {
     let payload = Payload::read()?;
     let version = payload.version()?;
     let client = app.client()?;
-    let (view, group) = (client.status(PATIENCE).await?, coordinator::fetch(&client).await?);
+    let (view, group) = (client.status(PATIENCE).await?, client.group().await?);
     let ssh = (args.hosts.as_slice(), args.connection.ssh_config.as_deref());
     let machines = connect(app, &client, ssh, &view.hosts, &group.coordinators).await?;
     let unfit = machines
@@ -72,7 +72,7 @@ async fn upgrade(app: &App, args: &UpgradeArgs) -> Result<Exit> {
     let mut done = Vec::new();
     while !steps.is_empty() {
         // Leadership may have moved since the order was printed.
-        let leader = coordinator::fetch(&client).await?.coordinators.into_iter().find(|one| one.leader);
+        let leader = client.group().await?.coordinators.into_iter().find(|one| one.leader);
         let leads =
             |step: &Step<'_>| step.node().is_some() && step.node() == leader.as_ref().map(|one| one.id);
         let next = steps.iter().position(|step| step.program == steps[0].program && !leads(step));
@@ -230,7 +230,7 @@ async fn carry_out(
     install::replace_and_restart(&machine.remote, binary).await?;
     board.working(host, &format!("restarted {program}; waiting for a healthy platform"));
     let check = async || {
-        let (view, group) = (client.status(PATIENCE).await?, coordinator::fetch(client).await?);
+        let (view, group) = (client.status(PATIENCE).await?, client.group().await?);
         let running = match step.node() {
             Some(node) => {
                 group.coordinators.iter().find(|one| one.id == node).and_then(|one| one.version.clone())

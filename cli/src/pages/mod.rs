@@ -10,7 +10,6 @@ mod plan;
 mod platform;
 mod scheduled_drills;
 mod service;
-pub mod setup;
 mod updates;
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 use muster_model::ids::Name;
 
-use super::remote::Remote;
+use crate::ssh::remote::Remote;
 
 /// What is known about the addresses of one host.
 #[derive(Debug, Clone, Default)]

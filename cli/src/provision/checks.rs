@@ -4,11 +4,12 @@ use anyhow::Result;
 use muster_model::ids::Name;
 use muster_model::view::HostView;
 
-use super::elf::version_numbers;
 use super::facts::Facts;
 use super::install::missing_packages;
 use super::payload::{Binary, GOTATUN, HostBinaries, Payload};
+use super::problem::Problem;
 use super::server::Server;
+use crate::elf::version_numbers;
 use crate::exit::{Exit, Failure};
 
 /// Certificates tolerate an hour. A clock that is minutes off is not synchronized, and will get there.
@@ -16,37 +17,6 @@ const CLOCK_OFFSET_MAX_S: u64 = 300;
 
 /// The state after checks that ran before any change.
 pub const UNCHANGED: &str = "no host was changed";
-
-/// A reason not to continue.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Problem {
-    /// The host that it concerns.
-    pub host: String,
-    /// The name of the check, as `--skip-check` takes it.
-    pub check: String,
-    /// What is wrong.
-    pub message: String,
-    /// What to do; one step a line.
-    pub fix: String,
-}
-
-impl Problem {
-    /// A problem of `host`.
-    pub fn new(host: impl ToString, check: &str, message: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self {
-            host: host.to_string(),
-            check: check.replace(' ', "-"),
-            message: message.into(),
-            fix: fix.into(),
-        }
-    }
-}
-
-impl From<Problem> for Failure {
-    fn from(Problem { host, check, message, fix }: Problem) -> Self {
-        Self::new(Exit::Refused, format!("{host}: {message} [{check}]")).hint(fix)
-    }
-}
 
 /// Checks whose failure would break the platform or a host that belongs to another one.
 const MANDATORY: [&str; 4] = ["architecture", "system", "duplicate", "platform"];
@@ -237,8 +207,8 @@ fn membership(label: &str, facts: &Facts, target: &Target<'_>) -> Option<Problem
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::elf::{Architecture, tests::header};
     use crate::installed::Installation;
-    use crate::provision::elf::{Architecture, tests::header};
     use crate::provision::facts::AgentIdentity;
     use crate::provision::server::tests::server;
     use crate::provision::{AGENT, COORDINATOR};

@@ -10,10 +10,10 @@ use muster_model::ids::{HostId, Name};
 use muster_model::spec::Detection;
 use serde::Deserialize;
 
-use super::elf::Architecture;
-use super::ports::Firewall;
-use super::remote::Remote;
+use super::firewall::Firewall;
+use crate::elf::Architecture;
 use crate::output::clean;
+use crate::ssh::remote::Remote;
 
 /// The identity of a host's agent.
 #[derive(Debug, Clone, Deserialize)]

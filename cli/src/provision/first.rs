@@ -6,8 +6,8 @@ use muster_model::spec::Detection;
 
 use super::install::LOCK;
 use super::server::Server;
-use super::settings::preset_name;
 use super::{BIN_DIR, COORDINATOR};
+use crate::setup::settings::preset_name;
 
 const STATE: &str = "/var/lib/muster/coordinator";
 

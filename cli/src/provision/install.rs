@@ -4,15 +4,15 @@ use anyhow::{Context as _, Result};
 use serde::Deserialize;
 
 use super::board::Board;
-use super::checks::Problem;
 use super::facts::Facts;
 use super::payload::{Binary, GOTATUN, Payload, UNITS};
-use super::remote::{Remote, quote};
+use super::problem::Problem;
 use super::server::Server;
-use super::settings::Settings;
 use super::{AGENT, BIN_DIR, COORDINATOR};
 use crate::exit::Failure;
 use crate::output::clean;
+use crate::setup::settings::Settings;
+use crate::ssh::remote::{Remote, quote};
 
 /// First line of every script that changes a host: a script of an interrupted command may still be running.
 pub(super) const LOCK: &str = "exec 9>/run/muster-setup.lock; flock 9";

@@ -12,16 +12,17 @@ use muster_model::view::Liveness;
 use muster_proto::control::{CreateTokenRequest, NetRequest};
 
 use super::board::Board;
-use super::checks::{Problem, require_none};
+use super::checks::require_none;
 use super::install::{self, LOCK};
 use super::payload::Payload;
 use super::ports::{self, how_to_open};
-use super::remote::quote;
+use super::problem::Problem;
 use super::server::Server;
-use super::settings::{Settings, preset_name};
 use super::{AGENT, BIN_DIR, COORDINATOR, all};
 use crate::client::{Client, PATIENCE, WATCHING, decode};
 use crate::exit::{self, Exit, Failure};
+use crate::setup::settings::{Settings, preset_name};
+use crate::ssh::remote::quote;
 
 /// How long a started service may take to report.
 pub const STARTUP: Duration = Duration::from_secs(90);
@@ -134,7 +135,7 @@ impl Setup<'_> {
         }
         for server in coordinators() {
             let votes = async || {
-                let group = crate::commands::coordinator::fetch(client).await?;
+                let group = client.group().await?;
                 let own = group.coordinators.iter().find(|one| one.endpoint == server.endpoint());
                 ensure!(own.is_some_and(|own| own.reachable), "the leader cannot reach it");
                 // Votes are given in pairs, so one of an even number goes without.

@@ -7,15 +7,15 @@ use anyhow::Result;
 use muster_model::ids::{HostId, Name};
 use muster_model::view::{CoordinatorDetail, HostView};
 
-use super::destination::{Destination, HostArgument, Overrides};
 use super::facts::Facts;
-use super::record::Record;
-use super::remote::Remote;
 use super::server;
 use crate::app::App;
 use crate::client::Client;
 use crate::exit::{Exit, Failure};
 use crate::output::clean;
+use crate::setup::record::Record;
+use crate::ssh::destination::{Destination, HostArgument, Overrides};
+use crate::ssh::remote::Remote;
 
 /// A machine with an agent or a coordinator of the platform.
 pub struct Machine {

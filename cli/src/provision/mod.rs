@@ -5,20 +5,18 @@
 pub mod address;
 pub mod board;
 pub mod checks;
-pub mod destination;
-pub mod elf;
 pub mod facts;
+pub mod firewall;
 pub mod first;
 pub mod install;
 pub mod join;
 pub mod machines;
 pub mod payload;
 pub mod ports;
-pub mod record;
-pub mod remote;
+pub mod problem;
 pub mod server;
-pub mod settings;
-pub mod tunnel;
+pub mod summary;
+pub mod tuning;
 
 use anyhow::Result;
 

@@ -7,10 +7,10 @@ use anyhow::{Context as _, Result};
 use muster_model::image::pin::native_architecture;
 use sha2::{Digest as _, Sha256};
 
-use super::checks::Problem;
-use super::elf::{self, Architecture};
 use super::facts::Facts;
+use super::problem::Problem;
 use super::{AGENT, COORDINATOR};
+use crate::elf::{self, Architecture};
 use crate::exit::{Exit, Failure};
 use crate::installed::Installation;
 
@@ -205,7 +205,7 @@ impl<'a> HostBinaries<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::provision::elf::tests::header;
+    use crate::elf::tests::header;
     use crate::provision::server::tests::server;
 
     #[test]

@@ -7,55 +7,13 @@ use anyhow::Result;
 use futures::future::join_all;
 use muster_model::spec::MeshSpec;
 
-use super::checks::Problem;
-use super::remote::quote;
+use super::firewall::{Firewall, Port};
+use super::problem::Problem;
 use super::server::Server;
 use super::{COORDINATOR_PORT, all};
+use crate::ssh::remote::quote;
 
 const CONNECT: Duration = Duration::from_secs(5);
-
-/// What filters a host's incoming traffic.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Firewall {
-    /// Uncomplicated Firewall.
-    Ufw,
-    /// firewalld.
-    Firewalld,
-    /// Rules in the chain `INPUT`.
-    Iptables,
-    /// Rules in this chain: family, table and name.
-    Nftables(String),
-}
-
-impl Firewall {
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        match text {
-            "ufw" => Some(Self::Ufw),
-            "firewalld" => Some(Self::Firewalld),
-            "iptables" => Some(Self::Iptables),
-            _ => text.strip_prefix("nftables ").map(|chain| Self::Nftables(chain.to_owned())),
-        }
-    }
-
-    fn command(&self, ports: &[Port]) -> String {
-        let rule = |(number, protocol): &Port| match self {
-            Self::Ufw => format!("ufw allow {number}/{protocol}"),
-            Self::Firewalld => format!("firewall-cmd --permanent --add-port={number}/{protocol}"),
-            Self::Iptables => format!("iptables -I INPUT -p {protocol} --dport {number} -j ACCEPT"),
-            Self::Nftables(chain) => format!("nft insert rule {chain} {protocol} dport {number} accept"),
-        };
-        let rules = ports.iter().map(rule).collect::<Vec<_>>().join(" && ");
-        match self {
-            Self::Ufw => format!("`{rules}`"),
-            Self::Firewalld => format!("`{rules} && firewall-cmd --reload`"),
-            Self::Iptables => format!("`{rules}`, and save the rules (`netfilter-persistent save`)"),
-            Self::Nftables(_) => format!("`{rules}`, and add the same to /etc/nftables.conf"),
-        }
-    }
-}
-
-/// Number and protocol.
-pub type Port = (u16, &'static str);
 
 /// How to open ports of a host, in its own firewall and in the provider's.
 #[must_use]

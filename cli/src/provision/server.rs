@@ -9,12 +9,13 @@ use muster_model::ids::Name;
 use muster_model::view::HostView;
 
 use super::address::{self, Candidates};
-use super::destination::HostArgument;
 use super::facts::Facts;
-use super::remote::Remote;
 use super::{COORDINATOR_PORT, all};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
+use crate::setup::record::Record;
+use crate::ssh::destination::HostArgument;
+use crate::ssh::remote::Remote;
 
 /// One host of the command line.
 pub struct Server {
@@ -164,10 +165,21 @@ pub fn choose_coordinators(servers: &mut [Server], count: usize) {
     }
 }
 
+/// Records how these hosts are reached; with `tunnel`, their coordinators too.
+pub fn remember(record: &mut Record, servers: &[Server], tunnel: bool) {
+    for server in servers {
+        let destination = server.remote.destination().cloned();
+        if let Some(destination) = destination.clone().filter(|_| tunnel && server.is_coordinator) {
+            record.tunnels.insert(server.endpoint(), destination);
+        }
+        record.hosts.insert(server.name.clone(), destination);
+    }
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::provision::elf::{Architecture, tests::header};
+    use crate::elf::{Architecture, tests::header};
 
     /// An empty amd64 host that passes every check.
     pub fn server(number: u8) -> Server {

@@ -1,4 +1,4 @@
-//! Design rules: the direction of imports in the core and the agent, and unique reason codes.
+//! Design rules: the direction of imports in the core, the agent and the CLI, and unique reason codes.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +28,41 @@ pub const AGENT_LAYERS: &[&str] = &[
     "lifecycle",
 ];
 
+/// The modules of `muster-cli`. Each may import only those before it.
+pub const CLI_LAYERS: &[&str] = &[
+    "age",
+    "instant",
+    "interrupt",
+    "terminal",
+    "output",
+    "exit",
+    "console",
+    "ask",
+    "progress",
+    "shell",
+    "elf",
+    "installed",
+    "archive",
+    "rdb",
+    "spec_file",
+    "drills",
+    "import",
+    "ssh",
+    "setup",
+    "contexts",
+    "client",
+    "trace",
+    "pages",
+    "wait",
+    "images",
+    "args",
+    "manifests",
+    "profiles",
+    "app",
+    "provision",
+    "commands",
+];
+
 /// The code of a file before its test module, without comments. Empty for a file of tests.
 #[must_use]
 pub fn product_code(path: &str, text: &str) -> String {
@@ -46,7 +81,10 @@ pub fn product_code(path: &str, text: &str) -> String {
 #[must_use]
 pub fn upward_imports(layers: &[&str], path: &str, code: &str) -> Vec<String> {
     let layer = |name: &str| layers.iter().position(|layer| *layer == name);
-    let Some((module, below)) = path.split_once('/') else { return Vec::new() };
+    // A file directly in `src` is checked if it is a listed layer.
+    let top_level =
+        path.strip_suffix(".rs").filter(|name| layers.contains(name)).map(|name| (name, "mod.rs"));
+    let Some((module, below)) = path.split_once('/').or(top_level) else { return Vec::new() };
     let Some(own) = layer(module) else { return vec![format!("{path}: `{module}` is not a listed layer")] };
     let depth = 1 + below.matches('/').count() + usize::from(!below.ends_with("mod.rs"));
     let roots = ["crate::".to_owned(), "super::".repeat(depth)];
@@ -123,6 +161,18 @@ mod tests {
     }
 
     #[test]
+    fn the_cli_imports_only_downwards() {
+        assert_layered("cli/src", CLI_LAYERS);
+        for (path, _) in product("cli/src") {
+            let module = path.split(['/', '.']).next().unwrap();
+            assert!(
+                CLI_LAYERS.contains(&module) || ["lib", "main"].contains(&module),
+                "{path} is in no layer"
+            );
+        }
+    }
+
+    #[test]
     fn reason_codes_are_unique() {
         let files = product("");
         let codes: Vec<&str> = files.iter().flat_map(|(_, code)| reason_codes(code)).collect();
@@ -136,6 +186,9 @@ mod tests {
             assert_eq!(upward_imports(CORE_LAYERS, "observe/reports.rs", import).len(), 1, "{import}");
         }
         assert_eq!(upward_imports(CORE_LAYERS, "query/view.rs", "use crate::{facts, plan};"), [""; 0]);
+        for import in ["use crate::app::App;", "use super::commands;"] {
+            assert_eq!(upward_imports(CLI_LAYERS, "client.rs", import).len(), 1, "{import}");
+        }
         assert_eq!(bad_codes(["a-b", "c", "c", "D_e"].into_iter()), ["D_e", "c"]);
     }
 }

@@ -12,10 +12,21 @@ use super::repository::{configured, failure, query};
 use crate::age::utc;
 use crate::app::App;
 use crate::client::{Client, PATIENCE};
-use crate::commands::restore::Resolved;
 use crate::exit::{self, Exit, Failure};
 use crate::output::{Table, Tone, clean};
 use crate::pages::backups::{lines, size, warnings};
+
+/// What the repository has for a requested restore.
+#[derive(Debug, Deserialize)]
+pub struct Resolved {
+    pub source: Source,
+    /// The backup that the restore starts from.
+    pub backup: BackupInfo,
+    /// The instant that it reaches; absent = the end of the log archive.
+    pub instant: Option<Timestamp>,
+    /// The end of the log archive, if there is one.
+    pub archived_to: Option<Timestamp>,
+}
 
 /// The output of `muster-backup list`.
 #[derive(Deserialize, Serialize)]

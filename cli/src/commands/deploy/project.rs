@@ -9,10 +9,9 @@ use muster_model::spec::BuildSpec;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::diagnostics;
 use crate::exit::{Exit, Failure};
 use crate::output::Paint;
-use crate::spec_file::SpecFile;
+use crate::spec_file::{SpecFile, diagnostics};
 
 const USUAL_FILES: [&str; 4] = ["platform.yaml", "platform.yml", "muster.yaml", "muster.yml"];
 /// Encloses the name of a variable that is not set. CI need not have those of other fields.

@@ -14,10 +14,9 @@ use serde_json::{Value, json};
 use crate::app::App;
 use crate::args::VERSION;
 use crate::client::{Client, PATIENCE, decode};
-use crate::commands::coordinator;
 use crate::exit::{self, Exit, Failure};
-use crate::provision::record::Record;
-use crate::provision::remote::Remote;
+use crate::setup::record::Record;
+use crate::ssh::remote::Remote;
 
 type Files = BTreeMap<String, String>;
 
@@ -56,7 +55,7 @@ async fn of_coordinators(client: &Client) -> Result<Files> {
     client.status_or_last_known(PATIENCE).await?;
     let reply = client.call(PATIENCE, async |mut control| control.bundle(DoctorRequest {}).await).await?;
     let mut documents: BTreeMap<String, Value> = decode(&reply)?;
-    documents.insert("coordinators".to_owned(), json!(coordinator::fetch(client).await.ok()));
+    documents.insert("coordinators".to_owned(), json!(client.group().await.ok()));
     Ok(documents.into_iter().map(|(name, value)| (format!("{name}.json"), format!("{value:#}"))).collect())
 }
 

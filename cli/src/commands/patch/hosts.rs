@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::Patch;
 use super::report::{Item, Outcome, Report};
 use crate::client::WATCHING;
-use crate::commands::{coordinator, host, maintenance};
+use crate::commands::{host_state, maintenance};
 use crate::exit::{self, Exit, Failure};
 use crate::pages;
 use crate::provision::machines::{self, Machine};
@@ -29,8 +29,7 @@ impl Patch<'_> {
         let (console, ssh) =
             (&self.app.console, (self.args.ssh.as_slice(), self.args.connection.ssh_config.as_deref()));
         let wants_all = self.args.only.is_empty() || self.args.only.iter().any(|name| name == "hosts");
-        let coordinators =
-            if wants_all { coordinator::fetch(&self.client).await?.coordinators } else { Vec::new() };
+        let coordinators = if wants_all { self.client.group().await?.coordinators } else { Vec::new() };
         let mut machines = machines::connect(self.app, &self.client, ssh, hosts, &coordinators).await?;
         machines.retain(|machine| wants_all || hosts.iter().any(|host| host.name == machine.name));
         let found = provision::all(join_all(machines.iter().map(refresh)).await)?;
@@ -68,9 +67,9 @@ impl Patch<'_> {
             apt(machine, "download", "download packages").await?;
         }
         self.wait_until_healthy(name).await?;
-        let was = host::find(&client.status(WATCHING).await?, name)?.scheduling;
+        let was = host_state::find(&client.status(WATCHING).await?, name)?.scheduling;
         self.in_maintenance.set(Some((name.clone(), was)));
-        match host::set(client, name, "maintenance", self.args.accept_outage).await {
+        match host_state::set(client, name, "maintenance", self.args.accept_outage).await {
             Err(refusal) if exit::of(&refusal) == Exit::Refused => {
                 self.in_maintenance.take();
                 item.set(Outcome::Skipped, exit::describe(&refusal));
@@ -119,7 +118,7 @@ impl Patch<'_> {
         let view = client.status(WATCHING).await?;
         // The reboot can cut the connection.
         let failed = remote.run("reboot", "systemctl reboot").await.err();
-        maintenance::back(app, client, host::find(&view, name)?, self.timeout, failed).await?;
+        maintenance::back(app, client, host_state::find(&view, name)?, self.timeout, failed).await?;
         Ok(Outcome::Rebooted)
     }
 }

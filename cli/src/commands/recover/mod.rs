@@ -20,7 +20,8 @@ use crate::args::{CreateArgs, RecoverArgs};
 use crate::ask::Care;
 use crate::client::{Client, PATIENCE};
 use crate::exit::{self, Exit, Failure};
-use crate::provision::{self, destination::Overrides};
+use crate::provision;
+use crate::ssh::destination::Overrides;
 use crate::wait::{self, Before};
 
 /// How long the services may take to become healthy after the last restore.
@@ -113,7 +114,7 @@ fn servers(args: &RecoverArgs, recovery: &Recovery) -> Option<CreateArgs> {
 
 async fn establish(app: &App, servers: &CreateArgs, recovery: &Recovery) -> Result<()> {
     let established = Box::pin(super::platform::establish(app, servers, Some(recovery.settings()))).await?;
-    crate::pages::setup::warn(&app.console, &established.warnings);
+    provision::summary::warn(&app.console, &established.warnings);
     Ok(())
 }
 

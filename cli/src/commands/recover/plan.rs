@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::repository::{Found, Point};
 use crate::exit::{Exit, Failure};
 use crate::output::clean;
-use crate::provision::settings::Settings;
+use crate::setup::settings::Settings;
 
 /// The backup method of app volumes, which are restored after the databases that the apps use.
 pub const VOLUMES: &str = "volumes";

@@ -28,12 +28,12 @@ use crate::exit::{Exit, Failure};
 use crate::images::{docker, recipes};
 use crate::output::clean;
 use crate::provision::board::Board;
-use crate::provision::destination::HostArgument;
 use crate::provision::facts::Facts;
 use crate::provision::payload::Payload;
-use crate::provision::remote::{Remote, quote};
 use crate::provision::server::Server;
 use crate::provision::{install, server};
+use crate::ssh::destination::HostArgument;
+use crate::ssh::remote::{Remote, quote};
 use crate::terminal::without_echo;
 
 const RECIPE: &str = "backup";

@@ -3,10 +3,10 @@
 use muster_model::image::reference::Reference;
 use muster_model::image::{is_digest, is_image_name};
 use muster_model::plan::{ALLOWED_CAPABILITIES, ALLOWED_ULIMITS};
-use muster_model::spec::{Size, Span};
-use muster_model::time::Millis;
+use muster_model::spec::Size;
 
 use super::catalog::{self, Known};
+use super::values::{MIB, size, span, with_options};
 use super::{Context, ports, probe, resources, storage, vocabulary};
 use crate::import::compose::node::Node;
 use crate::import::compose::syntax;
@@ -16,7 +16,6 @@ use crate::import::model::{App, Field, Setting, Text};
 const NOFILE_MAX: i64 = 1 << 20;
 const SIGNALS: [&str; 7] = ["SIGTERM", "SIGINT", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGHUP", "SIGWINCH"];
 const VARIABLES_MAX: usize = 256;
-pub const MIB: u64 = 1 << 20;
 
 pub fn read(cx: &mut Context<'_>, service: &Node, platform: &str) -> App {
     let name = cx.names.of(&service.origin.service).unwrap_or_default().to_owned();
@@ -44,21 +43,6 @@ pub fn read(cx: &mut Context<'_>, service: &Node, platform: &str) -> App {
     let is_unpublished = app.ports.iter().all(|port| port.publish.is_none());
     app.isolated = !networks.is_empty() && networks.iter().all(is_internal) && is_unpublished;
     app
-}
-
-/// The words of `entrypoint` and `command`, also those inside a shell script.
-pub fn words(service: &Node) -> Vec<String> {
-    let parts = ["entrypoint", "command"].into_iter().filter_map(|key| syntax::arguments(service.peek(key)?));
-    let mut words: Vec<String> = Vec::new();
-    for argument in parts.flatten() {
-        let is_script = argument.contains([' ', '\n'])
-            && words.last().is_some_and(|last| last.starts_with('-') && last.ends_with('c'));
-        match syntax::split(&argument).filter(|_| is_script) {
-            Some(inner) => words.extend(inner),
-            None => words.push(argument),
-        }
-    }
-    words
 }
 
 fn is_valid_image(image: &str) -> bool {
@@ -107,18 +91,6 @@ fn arguments(cx: &mut Context<'_>, service: &Node, key: &str) -> Option<Vec<Text
         words.clear();
     }
     Some(with_options(words, node))
-}
-
-/// Names each argument after the option that precedes it.
-pub fn with_options(words: Vec<String>, node: &Node) -> Vec<Text> {
-    let mut option = String::new();
-    let named = |word: String| {
-        let is_option = word.starts_with('-');
-        let next = if is_option && !word.contains('=') { word.clone() } else { String::new() };
-        let name = std::mem::replace(&mut option, next);
-        Text::new(if is_option { String::new() } else { name }, word, &node.origin)
-    };
-    words.into_iter().map(named).collect()
 }
 
 fn environment(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut App) {
@@ -293,67 +265,4 @@ fn lifecycle(cx: &mut Context<'_>, service: &Node, app: &mut App) {
             cx.report.changed(&node.origin, "each replica runs on a host of its own");
         }
     }
-}
-
-/// Parses a value that may be absent, or empty because its variable is not set.
-fn parse<T>(
-    cx: &mut Context<'_>,
-    node: Option<&Node>,
-    example: &str,
-    parse: impl Fn(&str) -> Option<T>,
-) -> Option<T> {
-    let node =
-        node.filter(|node| node.raw().is_none_or(|text| !text.is_empty() && !marks::has_marks(text)))?;
-    let value = parse(&node.text());
-    if value.is_none() {
-        cx.report.fail(&node.origin, "invalid value", format!("write a value such as {example}"));
-    }
-    value
-}
-
-pub fn size(cx: &mut Context<'_>, node: Option<&Node>) -> Option<u64> {
-    parse(cx, node, "512m", |text| if text == "-1" { Some(0) } else { syntax::size(text) })
-        .filter(|bytes| (1..1 << 50).contains(bytes))
-}
-
-pub fn milliseconds(cx: &mut Context<'_>, node: Option<&Node>) -> Option<u64> {
-    parse(cx, node, "1m30s", syntax::duration)
-}
-
-/// A duration within the range that Muster accepts for probes and stops.
-pub fn span(cx: &mut Context<'_>, node: Option<&Node>) -> Option<Setting> {
-    let written = milliseconds(cx, node)?;
-    let accepted = written.clamp(100, 3_600_000);
-    if accepted != written {
-        cx.report.changed(&node?.origin, "limited to the range from 100ms to 1h");
-    }
-    Some(Setting::bare(Span(Millis(accepted))))
-}
-
-/// The limits that the file or `--memory SERVICE=SIZE` states.
-pub fn limits(cx: &mut Context<'_>, service: &Node, minimum_mib: u64) -> Vec<Field> {
-    let deployed = service.open("deploy").and_then(|deploy| deploy.open("resources")?.open("limits"));
-    let take = |own, key| {
-        [service.take(own), deployed.and_then(|limits| limits.take(key))].into_iter().flatten().last()
-    };
-    let mut fields = Vec::new();
-    let memory = take("mem_limit", "memory");
-    let stated = size(cx, memory);
-    if let Some(bytes) = resources::option(cx, Some(&service.origin.service)).or(stated) {
-        let node = memory.unwrap_or(service);
-        if bytes < minimum_mib * MIB {
-            cx.report.changed(&node.origin, format!("raised to Muster's minimum of {minimum_mib}MiB"));
-        }
-        fields.push(Field::new(
-            "memory",
-            Setting::bare(Size(bytes.next_multiple_of(MIB).max(minimum_mib * MIB))),
-        ));
-    }
-    let cpus =
-        parse(cx, take("cpus", "cpus"), "0.5", |text| text.parse::<f64>().ok()).filter(|cpus| *cpus > 0.0);
-    fields.extend(cpus.map(|cpus| Field::new("cpus", Setting::bare(cpus.clamp(0.01, 1024.0)))));
-    let pids = parse(cx, take("pids_limit", "pids"), "200", |text| text.parse::<i64>().ok());
-    let pids = pids.map(|pids| if pids > 0 { pids.clamp(16, 100_000) } else { 100_000 });
-    fields.extend(pids.map(|pids| Field::new("pids", Setting::bare(pids))));
-    fields
 }

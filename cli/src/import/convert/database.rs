@@ -3,7 +3,7 @@
 use muster_model::image::reference::Reference;
 
 use super::accounts::grant;
-use super::{Context, catalog, container, image_of, resources, storage};
+use super::{Context, catalog, image_of, resources, storage, values};
 use crate::import::compose::input;
 use crate::import::compose::node::Node;
 use crate::import::compose::syntax::{self, MountKind};
@@ -53,7 +53,7 @@ pub fn engine_of(service: &Node, all: &[&Node], keep: bool, report: &mut Report)
     let engine =
         IMAGES.iter().find(|(_, names)| catalog::is_one_of(&image, names)).map(|(engine, _)| *engine);
     let engine = engine.or_else(|| extension_of(&image).map(|_| Engine::Postgres));
-    let words = container::words(service);
+    let words = values::words(service);
     // The same images also provide clients, as for backups.
     let servers = [
         "postgres",
@@ -281,7 +281,7 @@ fn version(cx: &mut Context<'_>, service: &Node, database: &mut Database) {
 /// Carries over the few server options that are safe under replication, and names the others.
 fn flags(cx: &mut Context<'_>, service: &Node, database: &mut Database) {
     let Some(node) = service.take("command") else { return };
-    let words = container::words(service);
+    let words = values::words(service);
     let (mut parameters, mut others) = (Vec::<Field>::new(), Vec::new());
     for (index, word) in words.iter().enumerate() {
         let follows_c = index > 0 && words[index - 1] == "-c" && word.contains('=');
@@ -405,7 +405,7 @@ pub fn absorb_setup(cx: &mut Context<'_>, service: &Node, all: &[&Node]) -> bool
     };
     let absorbed = is_setup(service)
         && all.iter().any(is_replaced)
-        && container::words(service).iter().any(|word| word == "mb");
+        && values::words(service).iter().any(|word| word == "mb");
     if absorbed {
         let message = "the buckets that it creates are declared on the s3 service; declare its users and policies there too";
         cx.report.left_out(&service.consume().origin, message);
@@ -417,7 +417,7 @@ pub fn absorb_setup(cx: &mut Context<'_>, service: &Node, all: &[&Node]) -> bool
 pub fn finish(cx: &mut Context<'_>, platform: &mut Platform) {
     let setups = cx.project.root.peek_entries("services").iter().filter(|(_, service)| is_setup(service));
     let mut buckets = Vec::new();
-    for words in setups.map(|(_, service)| container::words(service)) {
+    for words in setups.map(|(_, service)| values::words(service)) {
         let commands = words.split(|word| word == "mb").skip(1);
         let paths =
             commands.filter_map(|rest| rest.iter().find(|word| !word.starts_with('-'))?.split_once('/'));

@@ -24,6 +24,7 @@ mod resources;
 mod scan;
 mod secrets;
 mod storage;
+mod values;
 mod vocabulary;
 
 use super::compose::Project;

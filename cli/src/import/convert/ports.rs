@@ -62,7 +62,7 @@ fn add(cx: &mut Context<'_>, app: &mut App, new: Port) {
 /// The ports on which an application probably listens, if the file does not say.
 pub fn guess(service: &Node, app: &App) -> Vec<u16> {
     let variable = app.variable("PORT").and_then(|text| text.value.parse().ok());
-    let from_command = super::container::words(service).into_iter().find_map(|word| {
+    let from_command = super::values::words(service).into_iter().find_map(|word| {
         let (address, port) = word.rsplit_once(':')?;
         (address.is_empty() || address.ends_with("0.0.0.0") || address.ends_with("[::]"))
             .then(|| port.parse().ok())?

@@ -3,7 +3,7 @@
 use muster_model::spec::Span;
 use muster_model::time::Millis;
 
-use super::{Context, container};
+use super::{Context, values};
 use crate::import::compose::node::Node;
 use crate::import::compose::syntax;
 use crate::import::model::{App, Check, Field, Probe, Setting};
@@ -48,18 +48,18 @@ pub fn read(cx: &mut Context<'_>, service: &Node, app: &mut App) {
         app.listen(port);
     }
     // An HTTP probe would differ from the command: it accepts no redirect, and does not come from localhost.
-    let check = Check::Exec(container::with_options(argv, test));
+    let check = Check::Exec(values::with_options(argv, test));
     cx.report.changed(
         &test.origin,
         "becomes a probe: a member that fails it is not ready, and is restarted after a minute",
     );
     let mut timing = |key, name, default: &str| {
-        Field::new(name, container::span(cx, section.take(key)).unwrap_or_else(|| Setting::bare(default)))
+        Field::new(name, values::span(cx, section.take(key)).unwrap_or_else(|| Setting::bare(default)))
     };
     let timing = vec![timing("interval", "every", "5s"), timing("timeout", "timeout", "30s")];
     app.probe = Some(Probe { check, timing, comment: None });
     if let Some(node) = section.take("start_period") {
-        let allowed = container::milliseconds(cx, Some(node))
+        let allowed = values::milliseconds(cx, Some(node))
             .unwrap_or(0)
             .saturating_mul(2)
             .clamp(DEADLINE_MS, 86_400_000);

@@ -1,10 +1,10 @@
-//! The limits that Muster needs and the project does not state.
+//! Resource limits: those that the project states, and estimates for the others that Muster needs.
 
 use muster_model::spec::Size;
 
 use super::Context;
 use super::catalog::Known;
-use super::container::{self, MIB};
+use super::values::{MIB, parse, size};
 use crate::import::compose::node::Node;
 use crate::import::compose::syntax;
 use crate::import::model::{App, Engine, Field, Setting, Text};
@@ -25,7 +25,7 @@ const HEAPS: [(&str, &str, u64); 8] = [
 ];
 
 /// The value of `--memory` for a service, or the one that names no service.
-pub fn option(cx: &Context<'_>, service: Option<&str>) -> Option<u64> {
+fn option(cx: &Context<'_>, service: Option<&str>) -> Option<u64> {
     cx.options.memory.iter().rfind(|option| option.service.as_deref() == service).map(|option| option.bytes)
 }
 
@@ -34,7 +34,7 @@ fn origin(service: &Node, key: &str) -> Origin {
 }
 
 pub fn of_app(cx: &mut Context<'_>, service: &Node, known: &Known, app: &mut App) {
-    let mut fields = container::limits(cx, service, 16);
+    let mut fields = limits(cx, service, 16);
     if !fields.iter().any(|field| field.key == "memory") {
         let (chosen, needed) = (option(cx, None), needed(cx, service, app));
         let limit = Size(needed.max(chosen.unwrap_or(known.memory_mib * MIB)).next_multiple_of(MIB));
@@ -62,7 +62,7 @@ pub fn of_database(cx: &mut Context<'_>, service: &Node, engine: Engine) -> Opti
         Engine::Redis | Engine::Nats => 64,
         Engine::S3 => 512,
     };
-    let fields = container::limits(cx, service, minimum_mib);
+    let fields = limits(cx, service, minimum_mib);
     if !fields.iter().any(|field| field.key == "memory") {
         let effect = if engine == Engine::Redis { ", 256MiB, of which data can take 60%" } else { "" };
         let name = &service.origin.service;
@@ -79,7 +79,7 @@ fn needed(cx: &mut Context<'_>, service: &Node, app: &App) -> u64 {
     let deployed = service
         .open("deploy")
         .and_then(|deploy| deploy.open("resources")?.open("reservations")?.take("memory"));
-    let reserved = container::size(cx, service.take("mem_reservation").or(deployed));
+    let reserved = size(cx, service.take("mem_reservation").or(deployed));
     let shared = syntax::size(&service.peek_text("shm_size"));
     let texts = app.env.iter().chain(app.entrypoint.iter().flatten()).chain(&app.command);
     texts.filter_map(heap).chain(reserved).chain(shared).max().unwrap_or(0).min(ESTIMATE_MAX)
@@ -93,4 +93,32 @@ fn heap(text: &Text) -> Option<u64> {
         Some(syntax::size(&format!("{size}{unit}"))?.min(ESTIMATE_MAX) * percent / 100)
     });
     sizes.max()
+}
+
+/// The limits that the file or `--memory SERVICE=SIZE` states.
+fn limits(cx: &mut Context<'_>, service: &Node, minimum_mib: u64) -> Vec<Field> {
+    let deployed = service.open("deploy").and_then(|deploy| deploy.open("resources")?.open("limits"));
+    let take = |own, key| {
+        [service.take(own), deployed.and_then(|limits| limits.take(key))].into_iter().flatten().last()
+    };
+    let mut fields = Vec::new();
+    let memory = take("mem_limit", "memory");
+    let stated = size(cx, memory);
+    if let Some(bytes) = option(cx, Some(&service.origin.service)).or(stated) {
+        let node = memory.unwrap_or(service);
+        if bytes < minimum_mib * MIB {
+            cx.report.changed(&node.origin, format!("raised to Muster's minimum of {minimum_mib}MiB"));
+        }
+        fields.push(Field::new(
+            "memory",
+            Setting::bare(Size(bytes.next_multiple_of(MIB).max(minimum_mib * MIB))),
+        ));
+    }
+    let cpus =
+        parse(cx, take("cpus", "cpus"), "0.5", |text| text.parse::<f64>().ok()).filter(|cpus| *cpus > 0.0);
+    fields.extend(cpus.map(|cpus| Field::new("cpus", Setting::bare(cpus.clamp(0.01, 1024.0)))));
+    let pids = parse(cx, take("pids_limit", "pids"), "200", |text| text.parse::<i64>().ok());
+    let pids = pids.map(|pids| if pids > 0 { pids.clamp(16, 100_000) } else { 100_000 });
+    fields.extend(pids.map(|pids| Field::new("pids", Setting::bare(pids))));
+    fields
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use muster_model::spec::SECRET_LEN_MAX;
 
 use super::catalog::Known;
-use super::{Context, container, names};
+use super::{Context, names, values};
 use crate::import::compose::input;
 use crate::import::compose::node::Node;
 use crate::import::compose::syntax::{self, Mount, MountKind};
@@ -134,7 +134,7 @@ fn add(cx: &mut Context<'_>, node: &Node, mount: &Mount, app: &mut App) {
     match mount.kind {
         MountKind::Other => cx.report.todo(&node.consume().origin, "this type of mount is not supported"),
         MountKind::Tmpfs => {
-            let size = container::size(cx, node.open("tmpfs").and_then(|options| options.take("size")));
+            let size = values::size(cx, node.open("tmpfs").and_then(|options| options.take("size")));
             tmpfs(cx, origin, mount.target.clone(), size, app);
         }
         MountKind::Bind => bind(cx, node, mount, app),

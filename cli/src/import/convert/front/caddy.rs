@@ -7,7 +7,7 @@ use super::{Front, middleware, route_host, route_path};
 use crate::import::compose::input;
 use crate::import::compose::node::Node;
 use crate::import::compose::syntax;
-use crate::import::convert::{Context, container, scan};
+use crate::import::convert::{Context, scan, values};
 use crate::import::marks;
 use crate::import::model::{Route, Setting};
 use crate::import::report::Origin;
@@ -45,7 +45,7 @@ pub fn read(cx: &mut Context<'_>, service: &Node, front: &mut Front) -> bool {
         email: None,
     };
     let found = match &mount {
-        _ if container::words(service).iter().any(|word| word == "reverse-proxy") => reader.command(),
+        _ if values::words(service).iter().any(|word| word == "reverse-proxy") => reader.command(),
         Some((_, path)) if path.is_file() => reader.file(path, 0).and_then(|all| reader.sites(&all, path)),
         Some((node, _)) => reader.guess(node),
         None => None,
@@ -91,7 +91,7 @@ impl Reader<'_, '_> {
 
     /// `caddy reverse-proxy --from HOST --to SERVICE:PORT`.
     fn command(&mut self) -> Option<()> {
-        let line = container::words(self.service).join(" ");
+        let line = values::words(self.service).join(" ");
         let option = |name| {
             scan::pairs(&line)
                 .into_iter()

@@ -5,7 +5,7 @@
 use muster_model::spec::{AddressRange, Span};
 use muster_model::time::Millis;
 
-use super::traefik::{Entries, Entry};
+use super::entries::{Entries, Entry};
 use crate::import::compose::syntax;
 use crate::import::convert::{Context, scan, secrets, vocabulary};
 use crate::import::model::{Field, Route, Setting};

@@ -1,6 +1,7 @@
 //! Replaces the project's reverse proxy by a gateway and routes, and adds the routes that `--host` asks for.
 
 mod caddy;
+mod entries;
 mod hosts;
 mod middleware;
 mod nginx_proxy;

@@ -1,79 +1,18 @@
 //! Reads Traefik's static configuration, and turns the routers in labels into routes.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::entries::{Entries, Entry};
 use super::{Front, middleware, route_host, route_path, rule};
 use crate::import::compose::input::{self, Budget};
 use crate::import::compose::node::Node;
 use crate::import::compose::syntax::{self, MountKind};
 use crate::import::compose::yaml;
-use crate::import::convert::{Context, catalog, container, storage};
+use crate::import::convert::{Context, catalog, storage, values};
 use crate::import::marks;
 use crate::import::model::{App, Route, Setting};
 use crate::import::report::{Origin, Source};
-
-/// A label, option or setting of a file, as a dotted key.
-#[derive(Debug, Clone)]
-pub struct Entry {
-    /// In lower case, without `traefik.`.
-    pub key: String,
-    /// The last component as it was written.
-    pub last: String,
-    /// With marks. The items of a list are joined by commas.
-    pub value: String,
-    pub origin: Origin,
-    used: std::cell::Cell<bool>,
-}
-
-#[derive(Debug, Default)]
-pub struct Entries(Vec<Entry>);
-
-impl Entries {
-    fn push(&mut self, key: &str, value: &str, origin: &Origin) {
-        let last = key.rsplit('.').next().unwrap_or_default().to_owned();
-        let (key, value, origin) = (key.to_ascii_lowercase(), value.to_owned(), origin.clone());
-        self.0.push(Entry { key, last, value, origin, used: false.into() });
-    }
-
-    /// The entries whose keys start with a prefix, each with the rest of its key.
-    pub fn below<'a>(&'a self, prefix: &str) -> Vec<(&'a str, &'a Entry)> {
-        self.0.iter().filter_map(|entry| Some((entry.key.strip_prefix(prefix)?, entry))).collect()
-    }
-
-    fn take(&self, key: &str) -> Option<&Entry> {
-        self.0.iter().filter(|entry| entry.key == key).map(Entry::take).last()
-    }
-
-    /// The names that follow a prefix, such as those of the routers.
-    fn names(&self, prefix: &str) -> BTreeSet<String> {
-        self.below(prefix)
-            .into_iter()
-            .filter_map(|(rest, _)| rest.split('.').next())
-            .map(str::to_owned)
-            .collect()
-    }
-}
-
-impl Entry {
-    pub fn take(&self) -> &Self {
-        self.used.set(true);
-        self
-    }
-
-    pub fn text(&self) -> String {
-        marks::plain(&self.value).trim().to_owned()
-    }
-
-    pub fn list(&self) -> Vec<String> {
-        self.text().split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect()
-    }
-
-    pub fn is_true(&self) -> bool {
-        self.text().eq_ignore_ascii_case("true")
-    }
-}
 
 #[derive(Debug, Default)]
 pub struct Settings {
@@ -83,7 +22,7 @@ pub struct Settings {
 
 pub fn is_traefik(service: &Node, image: &str) -> bool {
     catalog::is_one_of(image, &["traefik"])
-        || container::words(service).iter().any(|word| word.starts_with("--providers.docker"))
+        || values::words(service).iter().any(|word| word.starts_with("--providers.docker"))
 }
 
 pub fn read_static(cx: &mut Context<'_>, service: &Node, front: &mut Front) {
@@ -209,7 +148,7 @@ pub fn routes(cx: &mut Context<'_>, front: &mut Front, apps: &[App]) -> Vec<(Str
     for (_, entry) in entries.below("enable").into_iter().filter(|(_, entry)| entry.is_true()) {
         let service = &entry.origin.service;
         let has_router =
-            entries.0.iter().any(|other| other.origin.service == *service && other.key.ends_with(".rule"));
+            entries.iter().any(|other| other.origin.service == *service && other.key.ends_with(".rule"));
         if !has_router
             && !cx.options.hosts.iter().any(|host| host.service.as_ref().is_none_or(|name| name == service))
         {
@@ -224,7 +163,7 @@ pub fn routes(cx: &mut Context<'_>, front: &mut Front, apps: &[App]) -> Vec<(Str
 }
 
 fn report_unused(cx: &mut Context<'_>, entries: &Entries) {
-    for entry in entries.0.iter().filter(|entry| !entry.used.get()) {
+    for entry in entries.iter().filter(|entry| !entry.is_used()) {
         let key = entry.key.as_str();
         let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
         let is_standard_port =

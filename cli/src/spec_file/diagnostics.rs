@@ -3,8 +3,8 @@
 use muster_model::view::Diagnostic;
 use muster_runtime::telemetry::steers;
 
+use super::SpecFile;
 use crate::output::{Paint, Tone, clean};
-use crate::spec_file::SpecFile;
 
 /// Longest source line that is shown, in characters.
 const LINE_SHOWN: usize = 160;

@@ -9,9 +9,8 @@ use muster_model::ids::Name;
 use muster_runtime::state_dir::{PRIVATE, write_atomic};
 use serde::{Deserialize, Serialize};
 
-use super::destination::Destination;
-use super::server::Server;
 use super::settings::Settings;
+use crate::ssh::destination::Destination;
 
 /// The setup of one platform.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,16 +61,5 @@ impl Record {
             self.ssh_config = Some(std::path::absolute(file)?);
         }
         Ok(())
-    }
-
-    /// Remembers how these hosts are reached; with `tunnel`, their coordinators too.
-    pub fn remember(&mut self, servers: &[Server], tunnel: bool) {
-        for server in servers {
-            let destination = server.remote.destination().cloned();
-            if let Some(destination) = destination.clone().filter(|_| tunnel && server.is_coordinator) {
-                self.tunnels.insert(server.endpoint(), destination);
-            }
-            self.hosts.insert(server.name.clone(), destination);
-        }
     }
 }

@@ -11,10 +11,10 @@ use muster_runtime::secret::Secret;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
 
-use super::destination::Destination;
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::output::clean;
+use crate::ssh::destination::Destination;
 use crate::terminal;
 
 /// Reads a length and a script of that length, and leaves the rest of the input to the script. It contains nothing that
@@ -307,7 +307,7 @@ fn excerpt(text: &str) -> String {
 #[cfg(test)]
 impl Remote {
     /// This machine, as the user who runs the test.
-    pub(super) const fn unprivileged() -> Self {
+    pub(crate) const fn unprivileged() -> Self {
         Self { ssh: None, privilege: Privilege::Login, server_address: None }
     }
 }

@@ -1,17 +1,15 @@
-//! Chooses a platform's timings, subnets and MTU from what its hosts report, and writes them as part of a spec.
+//! Chooses a platform's timings, subnets and MTU from what its hosts report.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::Result;
 use ipnet::Ipv4Net;
-use muster_model::spec::{DEFAULT_NETWORKS, Detection, MeshSpec};
-use serde::{Deserialize, Serialize};
+use muster_model::spec::Detection;
 
 use super::server::Server;
 use crate::exit::{Exit, Failure};
+use crate::setup::settings::{Settings, default_networks};
 
 /// Below this round trip, hosts share a data center.
 const LAN_ROUND_TRIP: Duration = Duration::from_millis(2);
@@ -24,27 +22,6 @@ const MESH_OVERHEAD: u16 = 80;
 /// The smallest mesh MTU that a spec allows. The doctor refuses an uplink that needs less.
 const MTU_MIN: u16 = 1280;
 
-/// The top-level settings of a spec that depend on the hosts.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settings {
-    /// The preset for both Raft and failure detection.
-    pub timings: Detection,
-    /// The mesh.
-    pub mesh: MeshSpec,
-    /// The default networks that have another subnet.
-    pub networks: BTreeMap<String, Ipv4Net>,
-}
-
-/// A preset as it is written in a spec and on the command line.
-#[must_use]
-pub const fn preset_name(timings: Detection) -> &'static str {
-    match timings {
-        Detection::Lan => "lan",
-        Detection::Vps => "vps",
-        Detection::Wan => "wan",
-    }
-}
-
 /// The preset for the longest round trip. Virtual machines never get `lan`: they stall, however close they are.
 #[must_use]
 pub fn timings(round_trip: Option<Duration>, all_bare_metal: bool) -> Detection {
@@ -55,80 +32,41 @@ pub fn timings(round_trip: Option<Duration>, all_bare_metal: bool) -> Detection 
     }
 }
 
-impl Settings {
-    /// The defaults, except where they do not fit these hosts.
-    ///
-    /// # Errors
-    /// The hosts' routes cover every private range.
-    pub fn choose(servers: &[Server], timings: Detection) -> Result<Self> {
-        let mut used: Vec<Ipv4Net> = servers.iter().flat_map(occupied).collect();
-        let mut settings = Self { timings, ..Self::default() };
-        let defaults = settings.subnets();
-        let collides = |subnet: &Ipv4Net| used.iter().any(|other| overlap(*other, *subnet));
-        let moved: Vec<_> = default_networks().filter(|(_, subnet)| collides(subnet)).collect();
-        let moves_mesh = collides(&settings.mesh.subnet);
-        used.extend(defaults);
-        if moves_mesh {
-            settings.mesh.subnet = take_free_range(&mut used)?;
-        }
-        if !moved.is_empty() {
-            let [first, second, ..] = take_free_range(&mut used)?.addr().octets();
-            for (name, subnet) in moved {
-                let address = Ipv4Addr::new(first, second, subnet.addr().octets()[2], 0);
-                settings.networks.insert(name.to_owned(), Ipv4Net::new_assert(address, subnet.prefix_len()));
-            }
-        }
-        if let Some(uplink) = servers.iter().filter_map(|server| server.facts.mtu).min() {
-            settings.mesh.mtu = uplink.saturating_sub(MESH_OVERHEAD).clamp(MTU_MIN, settings.mesh.mtu);
-        }
-        Ok(settings)
+/// The defaults, except where they do not fit these hosts.
+///
+/// # Errors
+/// The hosts' routes cover every private range.
+pub fn choose(servers: &[Server], timings: Detection) -> Result<Settings> {
+    let mut used: Vec<Ipv4Net> = servers.iter().flat_map(occupied).collect();
+    let mut settings = Settings { timings, ..Settings::default() };
+    let defaults = settings.subnets();
+    let collides = |subnet: &Ipv4Net| used.iter().any(|other| overlap(*other, *subnet));
+    let moved: Vec<_> = default_networks().filter(|(_, subnet)| collides(subnet)).collect();
+    let moves_mesh = collides(&settings.mesh.subnet);
+    used.extend(defaults);
+    if moves_mesh {
+        settings.mesh.subnet = take_free_range(&mut used)?;
     }
-
-    /// The subnets of the default networks and the mesh.
-    #[must_use]
-    pub fn subnets(&self) -> Vec<Ipv4Net> {
-        let networks =
-            default_networks().map(|(name, subnet)| self.networks.get(name).copied().unwrap_or(subnet));
-        networks.chain([self.mesh.subnet]).collect()
+    if !moved.is_empty() {
+        let [first, second, ..] = take_free_range(&mut used)?.addr().octets();
+        for (name, subnet) in moved {
+            let address = Ipv4Addr::new(first, second, subnet.addr().octets()[2], 0);
+            settings.networks.insert(name.to_owned(), Ipv4Net::new_assert(address, subnet.prefix_len()));
+        }
     }
-
-    /// A route of a host that overlaps one of the subnets, and that subnet.
-    #[must_use]
-    pub fn collision(&self, server: &Server) -> Option<(Ipv4Net, Ipv4Net)> {
-        let subnets = self.subnets();
-        let mut pairs =
-            server.facts.routes.iter().flat_map(|route| subnets.iter().map(|subnet| (*route, *subnet)));
-        pairs.find(|(route, subnet)| overlap(*route, *subnet))
+    if let Some(uplink) = servers.iter().filter_map(|server| server.facts.mtu).min() {
+        settings.mesh.mtu = uplink.saturating_sub(MESH_OVERHEAD).clamp(MTU_MIN, settings.mesh.mtu);
     }
-
-    /// Top-level lines of a spec: the timings, and whatever else differs from the defaults.
-    #[must_use]
-    pub fn yaml(&self) -> String {
-        let preset = format!("detection: {}", preset_name(self.timings));
-        let mut yaml =
-            format!("{preset:<34}# an unreachable host counts as down after: lan 2.5s, vps 5s, wan 10s\n");
-        let MeshSpec { subnet, port, mtu } = self.mesh;
-        if self.mesh != MeshSpec::default() || !self.networks.is_empty() {
-            yaml.push_str(
-                "\n# The defaults do not fit the hosts' own networks. Keep these lines in every spec \
-                of this platform.\n",
-            );
-        }
-        if self.mesh != MeshSpec::default() {
-            writeln!(yaml, "mesh: {{ subnet: {subnet}, port: {port}, mtu: {mtu} }}").ok();
-        }
-        if !self.networks.is_empty() {
-            yaml.push_str("networks:\n");
-        }
-        for (name, subnet) in &self.networks {
-            writeln!(yaml, "  {name}: {{ subnet: {subnet} }}").ok();
-        }
-        yaml
-    }
+    Ok(settings)
 }
 
-fn default_networks() -> impl Iterator<Item = (&'static str, Ipv4Net)> {
-    DEFAULT_NETWORKS.iter().map(|(name, address, _)| (*name, Ipv4Net::new_assert((*address).into(), 24)))
+/// A route of a host that overlaps one of the subnets, and that subnet.
+#[must_use]
+pub fn collision(settings: &Settings, server: &Server) -> Option<(Ipv4Net, Ipv4Net)> {
+    let subnets = settings.subnets();
+    let mut pairs =
+        server.facts.routes.iter().flat_map(|route| subnets.iter().map(|subnet| (*route, *subnet)));
+    pairs.find(|(route, subnet)| overlap(*route, *subnet))
 }
 
 /// The ranges that a host uses. Each counts as at least a /16: a host sees only its own subnet of a provider's network,
@@ -162,13 +100,15 @@ fn overlap(one: Ipv4Net, other: Ipv4Net) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use muster_model::spec::MeshSpec;
+
     use super::*;
     use crate::provision::server::tests::server;
 
     fn choose(routes: &[&str]) -> Result<Settings> {
         let mut host = server(1);
         host.facts.routes = routes.iter().map(|route| route.parse().unwrap()).collect();
-        Settings::choose(&[server(2), host], Detection::Wan)
+        super::choose(&[server(2), host], Detection::Wan)
     }
 
     #[test]
@@ -207,7 +147,7 @@ mod tests {
         let mtu = |uplink| {
             let mut host = server(1);
             host.facts.mtu = Some(uplink);
-            Settings::choose(&[host], Detection::Vps).unwrap().mesh.mtu
+            super::choose(&[host], Detection::Vps).unwrap().mesh.mtu
         };
         assert_eq!([mtu(9001), mtu(1450), mtu(1400)], [1370, 1370, 1320]);
     }

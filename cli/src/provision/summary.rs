@@ -8,13 +8,14 @@ use anyhow::Result;
 use muster_model::ids::Name;
 use serde_json::json;
 
+use super::install::missing_packages;
+use super::problem::Problem;
+use super::server::Server;
+use super::tuning::WAN_ROUND_TRIP;
 use crate::console::Console;
 use crate::exit::Exit;
 use crate::output::{Paint, Table, Tone};
-use crate::provision::checks::Problem;
-use crate::provision::install::missing_packages;
-use crate::provision::server::Server;
-use crate::provision::settings::{Settings, WAN_ROUND_TRIP, preset_name};
+use crate::setup::settings::{Settings, preset_name};
 
 /// The hosts, and what each will be.
 #[must_use]

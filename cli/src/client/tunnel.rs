@@ -6,8 +6,8 @@ use std::process::{Child, Stdio};
 
 use anyhow::{Context as _, Result};
 
-use super::record::Record;
-use super::remote::ssh_command;
+use crate::setup::record::Record;
+use crate::ssh::remote::ssh_command;
 
 /// The forwardings of one client.
 #[derive(Debug, Default)]

@@ -1,0 +1,4 @@
+//! Access to hosts through the system's `ssh`.
+
+pub mod destination;
+pub mod remote;
