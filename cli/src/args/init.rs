@@ -8,12 +8,16 @@ use muster_model::ids::Name;
 #[command(after_help = "\
 Examples:
   muster init --profile standard > platform.yaml
+  muster init --empty > platform.yaml
   muster init --profile minimal --with keycloak,redis --domain example.com > platform.yaml
   muster init --profile ha --full --domain example.com --acme-email ops@example.com > platform.yaml")]
 pub struct InitArgs {
     /// The template
-    #[arg(long, value_enum)]
-    pub profile: Profile,
+    #[arg(long, value_enum, required_unless_present = "empty")]
+    pub profile: Option<Profile>,
+    /// Write only the platform's name and settings, without services
+    #[arg(long, conflicts_with_all = ["full", "with", "domain", "acme_email"])]
+    pub empty: bool,
     /// Write the profile's whole platform instead of a small template
     #[arg(long)]
     pub full: bool,

@@ -5,7 +5,7 @@ use muster_model::ids::Name;
 use muster_runtime::context::Context;
 
 use crate::app::App;
-use crate::args::InitArgs;
+use crate::args::{InitArgs, Profile};
 use crate::exit::Exit;
 use crate::profiles::Choice;
 use crate::setup::record::Record;
@@ -24,7 +24,8 @@ pub fn run(app: &App, args: &InitArgs) -> Result<Exit> {
     let platform = args.platform.as_ref().or_else(|| Some(&context.as_ref()?.0));
     let name = platform.map_or("my-platform", Name::as_str);
     let choice = Choice {
-        profile: args.profile,
+        profile: args.profile.unwrap_or(Profile::Minimal),
+        empty: args.empty,
         full: args.full,
         with: &args.with,
         domain: args.domain.as_deref().unwrap_or(EXAMPLE_DOMAIN),
@@ -58,14 +59,21 @@ fn render(choice: &Choice<'_>, name: &str, settings: &Settings) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::{Part, Profile};
+    use crate::args::{Cli, Part};
     use crate::output::Paint;
     use crate::spec_file::SpecFile;
-    use clap::ValueEnum;
+    use clap::{Parser, ValueEnum};
     use muster_core::kinds;
 
     fn choice(profile: Profile, full: bool, with: &[Part]) -> Choice<'_> {
-        Choice { profile, full, with, domain: "shop.example", acme_email: full.then_some("ops@shop.example") }
+        Choice {
+            profile,
+            empty: false,
+            full,
+            with,
+            domain: "shop.example",
+            acme_email: full.then_some("ops@shop.example"),
+        }
     }
 
     /// The kinds of the services of a valid spec, including those that the catalog adds.
@@ -101,6 +109,29 @@ mod tests {
                 (name, settings.timings, &settings.mesh)
             );
             assert_eq!(spec.networks["dbnet"].subnet, settings.networks["dbnet"]);
+        }
+    }
+
+    #[test]
+    fn an_empty_spec_has_the_settings_and_services_can_be_appended() {
+        let settings = Settings { timings: muster_model::spec::Detection::Wan, ..Settings::default() };
+        let yaml = render(&Choice { empty: true, ..choice(Profile::Minimal, false, &[]) }, "shop", &settings);
+        let spec = muster_spec::parse(&yaml).unwrap().spec;
+        assert_eq!(
+            (spec.platform.as_str(), spec.detection, spec.services.len()),
+            ("shop", settings.timings, 0)
+        );
+        let extended = format!("{yaml}services:\n  db:\n    kind: postgres\n");
+        assert_eq!(muster_spec::parse(&extended).unwrap().spec.services.len(), 1);
+    }
+
+    #[test]
+    fn empty_needs_no_profile_and_excludes_options_that_add_services() {
+        let parses =
+            |options: &str| Cli::try_parse_from(format!("muster init {options}").split_whitespace()).is_ok();
+        assert!(parses("--empty") && parses("--profile minimal --empty"));
+        for options in ["", "--empty --full", "--empty --with redis", "--empty --domain example.com"] {
+            assert!(!parses(options), "{options}");
         }
     }
 

@@ -7,6 +7,8 @@ use crate::args::{Part, Profile};
 /// What a spec is to contain.
 pub struct Choice<'a> {
     pub profile: Profile,
+    /// Omits the key `services` and all services.
+    pub empty: bool,
     /// The whole platform instead of the small template.
     pub full: bool,
     pub with: &'a [Part],
@@ -21,6 +23,9 @@ const OBSERVABILITY: [Part; 6] =
 impl Choice<'_> {
     /// The spec, whose line `platform: PLATFORM` is still to be replaced.
     pub fn text(&self) -> String {
+        if self.empty {
+            return include_str!("parts/empty.yaml").to_owned();
+        }
         let parts = self.parts();
         // Every template ends with the service `web`.
         let mut text = if self.full { self.full_template() } else { small_template(self.profile).to_owned() };
