@@ -3,8 +3,8 @@
 mod files;
 
 use anyhow::Result;
-use indicatif::HumanBytes;
 use muster_model::ids::{Name, Slot};
+use muster_model::view::labels::size;
 use muster_model::view::{KeptReason, KeptView};
 use muster_proto::control::{DismissDataRequest, KeptDataRequest, KeptRequest, ReadDataRequest};
 
@@ -93,7 +93,7 @@ fn list(app: &App, all: &[KeptView]) -> Result<Exit> {
     for kept in all {
         let kind = format!("{} {}", kept.kind, kept.version.as_deref().unwrap_or_default());
         let hosts = kept.hosts.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
-        let (since, size) = (utc(kept.at), HumanBytes(kept.bytes).to_string());
+        let (since, size) = (utc(kept.at), size(kept.bytes));
         let volumes = kept.volumes.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
         let member = if let [only] = &kept.slots[..] { format!("{only}: ") } else { String::new() };
         let content = format!("{member}{}", kept.note.as_ref().unwrap_or(&volumes));

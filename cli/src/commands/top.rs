@@ -1,8 +1,8 @@
 //! `muster top`: the CPU and memory use of members, beside their limits.
 
 use anyhow::Result;
-use indicatif::HumanBytes;
 use muster_model::ids::Name;
+use muster_model::view::labels::size;
 use muster_model::view::{MemberUsageView, TopView, UsageUnavailable};
 use muster_proto::control::StatusRequest;
 
@@ -38,7 +38,6 @@ pub async fn run(app: &App, args: &TopArgs) -> Result<Exit> {
 
 fn cells(member: &MemberUsageView) -> [String; 8] {
     let cpu = |millis: u32| format!("{:.1}%", f64::from(millis) / 10.0);
-    let bytes = |count: u64| HumanBytes(count).to_string();
     let (memory, limit) = (member.usage.map(|usage| usage.memory_bytes), member.memory_limit_bytes);
     let share = memory.and_then(|used| used.saturating_mul(100).checked_div(limit?));
     let note = member.unavailable.map_or("", |why| match why {
@@ -52,8 +51,8 @@ fn cells(member: &MemberUsageView) -> [String; 8] {
         Some(member.host.to_string()),
         member.usage.map(|usage| cpu(usage.cpu_millis)),
         member.cpu_limit_millis.map(cpu),
-        memory.map(bytes),
-        limit.map(bytes),
+        memory.map(size),
+        limit.map(size),
         share.map(|share| format!("{share}%")),
         Some(note.to_owned()),
     ]

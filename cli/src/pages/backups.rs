@@ -4,20 +4,11 @@ use std::collections::BTreeSet;
 
 use muster_model::backup::BackupInfo;
 use muster_model::time::Timestamp;
+use muster_model::view::labels::size;
 use muster_model::view::{Activity, BackupView, PlatformView, Verification, Window};
 
 use crate::age::{age, utc};
 use crate::output::{Paint, Table, Tone, clean};
-
-/// A size with one decimal, such as `1.5 GiB`.
-#[must_use]
-pub fn size(bytes: u64) -> String {
-    let units = [(40_u32, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
-    units.into_iter().find(|(shift, _)| bytes >> shift > 0).map_or_else(
-        || format!("{bytes} B"),
-        |(shift, unit)| format!("{}.{} {unit}", bytes >> shift, ((bytes % (1_u64 << shift)) * 10) >> shift),
-    )
-}
 
 /// The phase of a backup or a verification, with its percentage.
 #[must_use]
@@ -112,12 +103,6 @@ mod tests {
     use muster_model::view::Gap;
 
     use super::*;
-
-    #[test]
-    fn sizes_have_one_decimal() {
-        let sizes = [0, 1023, 1024, 3 << 29, u64::MAX].map(size);
-        assert_eq!(sizes, ["0 B", "1023 B", "1.0 KiB", "1.5 GiB", "16777215.9 TiB"]);
-    }
 
     #[test]
     fn a_window_is_shown_with_its_gaps() {

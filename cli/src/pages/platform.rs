@@ -269,9 +269,4 @@ Notices
         let text = crate::pages::service(&view, &view.services[0], Paint::new(false));
         assert!(text.starts_with("service pg-main   postgres   creating"), "{text}");
     }
-
-    #[test]
-    fn sizes_are_short() {
-        assert_eq!([size(0), size(512 << 20), size(4_080_218_931)], ["0B", "512MiB", "3.8GiB"]);
-    }
 }

@@ -4,6 +4,7 @@ use anyhow::Result;
 use muster_model::backup::{BackupError, BackupInfo, Source, Target};
 use muster_model::ids::Name;
 use muster_model::time::Timestamp;
+use muster_model::view::labels::size;
 use muster_model::view::{BackupView, PlatformView, Verification};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -14,7 +15,7 @@ use crate::app::App;
 use crate::client::{Client, PATIENCE};
 use crate::exit::{self, Exit, Failure};
 use crate::output::{Table, Tone, clean};
-use crate::pages::backups::{lines, size, warnings};
+use crate::pages::backups::{lines, warnings};
 
 /// What the repository has for a requested restore.
 #[derive(Debug, Deserialize)]

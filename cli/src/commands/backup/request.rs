@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use muster_model::backup::{BackupError, BackupInfo};
 use muster_model::ids::{LogIndex, Name};
+use muster_model::view::labels::size;
 use muster_model::view::{Activity, BackupView, PlatformView, Verification};
 use muster_proto::control::RequestBackupRequest;
 use serde::Serialize;
@@ -18,7 +19,7 @@ use crate::client::{Client, PATIENCE, WATCHING};
 use crate::commands::status;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tone, clean};
-use crate::pages::backups::{activity, size, warnings};
+use crate::pages::backups::{activity, warnings};
 use crate::progress::Progress;
 
 const POLL: Duration = Duration::from_millis(500);

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use anyhow::{Context, Result};
-use indicatif::HumanBytes;
+use muster_model::view::labels::size;
 use muster_model::view::{KEPT_FILES_MAX, KeptFileKind, KeptFiles};
 use muster_proto::control::ReadDataRequest;
 use tokio::task::spawn_blocking;
@@ -61,7 +61,7 @@ async fn list(app: &App, client: &Client, request: &ReadDataRequest) -> Result<E
     let mut table = Table::new(&["SIZE", "MODIFIED (UTC)", "PATH"]);
     for file in &list.files {
         let (size, path) = match (file.kind, &file.target) {
-            (KeptFileKind::File, _) => (HumanBytes(file.bytes).to_string(), file.path.clone()),
+            (KeptFileKind::File, _) => (size(file.bytes), file.path.clone()),
             (KeptFileKind::Directory, _) => ("-".to_owned(), format!("{}/", file.path)),
             (_, Some(target)) => ("-".to_owned(), format!("{} -> {target}", file.path)),
             (_, None) => ("-".to_owned(), file.path.clone()),

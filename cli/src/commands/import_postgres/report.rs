@@ -1,7 +1,7 @@
 //! The result of a step of an import.
 
-use indicatif::HumanBytes;
 use muster_model::ids::Name;
+use muster_model::view::labels::size;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::activity::seconds;
@@ -42,7 +42,7 @@ pub struct Report {
 impl Report {
     pub fn text(&self, service: &Name) -> String {
         let (database, name) = (clean(&self.database), clean(self.name.as_deref().unwrap_or_default()));
-        let total = HumanBytes(self.total_bytes);
+        let total = size(self.total_bytes);
         match self.phase {
             Phase::Checked => [
                 format!("The source has {total}, for the database {database} of {service}."),
@@ -52,11 +52,11 @@ impl Report {
             ]
             .concat(),
             Phase::Copying => {
-                format!("{database}: {} of about {total} are copied.", HumanBytes(self.copied_bytes))
+                format!("{database}: {} of about {total} are copied.", size(self.copied_bytes))
             }
             Phase::Following => format!(
                 "{database} is copied, and is {} of WAL behind the source. Run no migration until `muster import postgres finish {service}`.",
-                HumanBytes(self.lag_bytes)
+                size(self.lag_bytes)
             ),
             Phase::Switching => format!("{database} is being opened."),
             Phase::Done => format!(
