@@ -109,7 +109,7 @@ pub fn release() -> ReleaseSpec {
     }
 }
 
-/// An agent with an engine in memory, which has seen a container of member 1.
+/// An agent with a fake runtime, whose last listing has a container of member 1.
 pub fn agent(dir: &Path) -> Arc<Shared> {
     let ours = Ours { host: host(), platform: PLATFORM.to_owned(), boot: BootId("b".to_owned()) };
     let (files, engine) = (Files::without_mount(&dir.join("run")), Arc::new(Fake::default()));
@@ -131,7 +131,7 @@ pub fn agent(dir: &Path) -> Arc<Shared> {
     shared
 }
 
-/// The way to coordinators that nobody goes.
+/// A coordinator link for tests that never connect.
 pub fn link(state: &Path) -> Link {
     let (clock, key) = (SystemClock::shared(), NodeKey::generate().unwrap());
     let ca = Ca::create(&name("shop"), clock.now_ms()).unwrap();

@@ -1,4 +1,4 @@
-//! Command line of the agent. Decides nothing but what was asked for.
+//! The agent's command line.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use muster_runtime::config::EXIT_USAGE;
 use muster_runtime::metrics::ListenAddress;
 use muster_runtime::telemetry;
 
-/// Threads for work that blocks end after so long without any: it comes every few seconds, each has a stack.
+/// Idle time after which a blocking thread exits and frees its stack. Blocking work occurs only every few seconds.
 const THREAD_IDLE: Duration = Duration::from_secs(1);
 
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MUSTER_COMMIT"), ")");
@@ -132,13 +132,13 @@ fn main() -> ExitCode {
         error.print().ok();
         std::process::exit(code)
     });
-    // Two threads: writing to a slow disk must not hold up beats.
+    // Two threads, so that a write to a slow disk does not delay heartbeats.
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.worker_threads(2).thread_keep_alive(THREAD_IDLE).enable_all().build();
     let ended = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
-        // Behind a pointer: else its code is in the program once for each way in which a runtime can poll it.
+        // Boxed to reduce the binary's size: otherwise the future's code is duplicated for each way of polling it.
         let ended = runtime.block_on(carry_out(cli).boxed_local());
-        // Data that is being deleted must not hold up the end: the host would be silent meanwhile.
+        // Do not wait for a running deletion: the host would send no heartbeats meanwhile.
         runtime.shutdown_background();
         ended
     });

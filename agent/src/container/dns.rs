@@ -4,13 +4,13 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use muster_model::plan::MemberPlan;
 
-/// Where a member finds us, beside Docker's own resolver at 127.0.0.11.
+/// The address of the agent's DNS server inside a container. Docker's own resolver is at 127.0.0.11.
 pub const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 12), 53);
 
-/// In a plan, this file holds the path of the one with the member's names.
+/// The rendered file that contains the path of the member's hosts file.
 pub const POINTER: &str = "/muster/names";
 
-/// The text of a member's names. Absent if it has none, or is a name server itself and needs the port.
+/// The content of the member's hosts file. `None` if it has none, or if the member itself uses port 53.
 pub fn file_of_names(member: &MemberPlan) -> Option<&str> {
     let rendered = &member.rendered;
     let text = |path: &str| Some(member.files().find(|file| file.path == path)?.content.as_str());

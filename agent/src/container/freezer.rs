@@ -4,12 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const ROOT: &str = "/sys/fs/cgroup";
-/// Switch of version 1.
+/// The control file in cgroup v1.
 const STATE: &str = "freezer.state";
-/// Switch of version 2.
+/// The control file in cgroup v2.
 const FREEZE: &str = "cgroup.freeze";
 
-/// The switch of the control group that a process is in.
+/// The freezer control file (the switch) of a process's cgroup.
 ///
 /// # Errors
 /// The process is gone, or its control group cannot be frozen.
@@ -28,7 +28,7 @@ fn candidates(groups: &str) -> Vec<PathBuf> {
             continue;
         };
         let path = path.trim_start_matches('/');
-        // Whatever is not in a group of its own would freeze the whole host.
+        // Freezing the root cgroup would freeze the whole host.
         if path.is_empty() {
             continue;
         }
@@ -41,7 +41,7 @@ fn candidates(groups: &str) -> Vec<PathBuf> {
     found
 }
 
-/// All processes stand still.
+/// Suspends all processes of the cgroup.
 ///
 /// # Errors
 /// The switch cannot be written.
@@ -49,7 +49,7 @@ pub fn freeze(switch: &Path) -> Result<(), String> {
     set(switch, if switch.ends_with(STATE) { "FROZEN" } else { "1" })
 }
 
-/// All go on; a container that is gone needs nothing.
+/// Resumes the processes. Succeeds if the cgroup no longer exists.
 ///
 /// # Errors
 /// The switch cannot be written.

@@ -19,7 +19,6 @@ const INSPECTIONS: usize = 4;
 
 /// Docker, with the fingerprints that are known so far.
 pub struct Contents {
-    /// The engine.
     pub docker: Arc<DockerEngine>,
     state: PathBuf,
     /// By Docker's id, which stands for one content permanently.

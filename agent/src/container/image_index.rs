@@ -15,7 +15,7 @@ use crate::container::image_names::listed;
 use crate::container::runtime::images::EngineImage;
 
 const FORMAT: u32 = 1;
-/// Names that are remembered; images beyond them are not ours to remove.
+/// Maximum number of tracked names. Untracked images are not removed.
 const KNOWN_MAX: usize = 1_000;
 /// Unused images that are kept of each repository.
 const SPARE: usize = 5;
@@ -24,19 +24,19 @@ const AWAITED: Millis = Millis::seconds(3_600);
 /// How long an image must be unused before it can be removed early: two of the leader's lists.
 const SETTLED: Millis = Millis::seconds(20);
 
-/// What a slot runs, and ran before.
+/// The current and the previous image of a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Slotted {
     now: String,
     before: Option<String>,
 }
 
-/// The book.
+/// The persistent record of the images that the agent manages and may remove.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageIndex {
     format: u32,
     slots: BTreeMap<String, Slotted>,
-    /// By name: when it was needed last.
+    /// When each name was last needed.
     known: BTreeMap<String, Timestamp>,
     /// By name: when an operator last pushed or built it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -89,14 +89,13 @@ impl Unused<'_> {
     }
 }
 
-/// An image that may go.
+/// An image that may be removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Idle {
-    /// What to take away: its tags, or its id where it has none.
+    /// The references to remove: its tags, or its id if it has none.
     pub names: Vec<String>,
     /// Its digest references, which can keep it after its tags are gone.
     pub digests: Vec<String>,
-    /// Size in bytes.
     pub bytes: u64,
 }
 
@@ -105,7 +104,8 @@ impl ImageIndex {
         state.join("images.json")
     }
 
-    /// Reads it. One that is damaged or of a later version is begun anew: then nothing is ours until it is seen again.
+    /// Loads the index. A damaged file or an unknown format yields an empty index, which tracks images as they are used
+    /// again.
     #[must_use]
     pub fn load(state: &Path) -> Self {
         let text = state_dir::read_text(&Self::path(state)).unwrap_or_default();
@@ -114,17 +114,17 @@ impl ImageIndex {
         read.filter(|book| book.format == FORMAT).unwrap_or_else(fresh)
     }
 
-    /// Writes it.
+    /// Saves the index.
     ///
     /// # Errors
-    /// The disk does not take it.
+    /// The file cannot be written.
     pub fn store(&self, state: &Path) -> Result<(), StateError> {
         let path = Self::path(state);
         let text = serde_json::to_vec(self).map_err(|error| StateError::invalid(&path, error))?;
         state_dir::write_atomic(&path, &text, PRIVATE)
     }
 
-    /// Whether it must be written: how long ago something was needed counts only once it is no longer.
+    /// Whether the index must be saved. Timestamps are ignored: they matter only once an image is no longer needed.
     #[must_use]
     pub fn changed_since(&self, before: &Self) -> bool {
         self.slots != before.slots
@@ -133,7 +133,8 @@ impl ImageIndex {
             || !self.known.keys().eq(before.known.keys())
     }
 
-    /// Takes in what the plan needs now, and what the platform needs `elsewhere`. The latter makes no image ours.
+    /// Records the images that the plan needs, and those needed `elsewhere` in the platform. The latter do not become
+    /// managed.
     pub fn see(&mut self, plan: &HostPlan, elsewhere: &[String], now: Timestamp) {
         let names = plan.members.iter().map(|m| (m.slot.to_string(), listed(&m.rendered.image)));
         let pinned = plan
@@ -176,7 +177,7 @@ impl ImageIndex {
         self.wanted.iter().any(|name| name.starts_with(PINNED_PREFIX) && name.ends_with(&digits))
     }
 
-    /// An image was pushed here.
+    /// Records a push of these names.
     pub fn pushed(&mut self, names: &[String], now: Timestamp) {
         self.copied(names, now);
         self.pushes.extend(names.iter().map(|name| (name.clone(), now)));
@@ -201,7 +202,7 @@ impl ImageIndex {
         }
     }
 
-    /// What a slot here runs, or ran before.
+    /// The current and previous images of this host's slots.
     fn needed(&self) -> BTreeSet<&String> {
         self.slots.values().flat_map(|slotted| std::iter::once(&slotted.now).chain(&slotted.before)).collect()
     }
@@ -280,7 +281,7 @@ impl ImageIndex {
         self.pushes.retain(|name, _| self.known.contains_key(name));
     }
 
-    /// Images of ours that are here, for the report.
+    /// The managed images on this host, for the report.
     #[must_use]
     pub fn held(&self, images: &[EngineImage]) -> Vec<HeldImage> {
         let needed = self.needed();

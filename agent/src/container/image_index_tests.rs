@@ -1,4 +1,4 @@
-//! What may go, and above all what may not.
+//! Tests of which images are removed and which are kept.
 
 use super::*;
 use crate::fixtures;

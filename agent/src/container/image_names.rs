@@ -1,6 +1,6 @@
-//! Names of images as the engine lists them: a spec may say the same in other words, and the engine understands both.
+//! Normalizes image references, because a spec may spell one differently than Docker lists it.
 
-/// What the engine calls an image of this name. What a digest names has no tag; `name@recipe` is a label of ours and stays.
+/// The reference as Docker lists it. One with a digest has no tag. `name@recipe` is a Muster label and is not changed.
 #[must_use]
 pub fn listed(image: &str) -> String {
     let (name, digest) = match image.split_once('@') {

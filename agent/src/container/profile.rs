@@ -15,34 +15,34 @@ use crate::container::status::{ContainerPhase, ContainerStatus, Setup, container
 pub const LABEL_MEMBER: &str = "muster.member";
 /// Slot, `service/index`.
 pub const LABEL_SLOT: &str = "muster.slot";
-/// Revision it was made of.
+/// The revision that the container was created from.
 pub const LABEL_REVISION: &str = "muster.revision";
-/// `Rendered::container_hash` it was made of.
+/// `Rendered::container_hash` at creation.
 pub const LABEL_HASH: &str = "muster.hash";
-/// Restarts that the plan had asked for.
+/// The plan's restart counter at creation.
 pub const LABEL_RESTARTS: &str = "muster.restarts";
-/// Present = made with the command of the first start.
+/// Set if the container was created with the first-start command.
 pub const LABEL_FIRST: &str = "muster.first";
-/// Present = a one-shot container of this task.
+/// The task id, set only on one-shot containers.
 pub const LABEL_TASK: &str = "muster.task";
 
 /// Writable in a container whose root file system is read-only.
 pub const DEFAULT_TMPFS: [&str; 2] = ["/tmp", "/run"];
-/// Size of `/tmp` and `/run` where the plan does not say.
+/// Default size of `/tmp` and `/run`.
 const TMPFS_BYTES: u64 = 64 << 20;
-/// Size of what stands in place of a volume in a container apart.
+/// Size of the tmpfs that replaces a volume in [`set_apart`].
 const APART_BYTES: u64 = 256 << 20;
 
-/// Longest name of a container inside, bytes.
+/// Maximum length of a container's hostname, in bytes.
 const HOSTNAME_LEN_MAX: usize = 63;
 /// For PostgreSQL, MariaDB and S3. With an equal share, a primary on a small host fails its health checks while the agent
 /// and Docker load an image. With cgroup v2, this is 3 to 5 times the default weight.
 const ENGINE_CPU_SHARES: i64 = 8_192;
 
-/// Where a member's things are on the host.
+/// A member's directories on the host.
 #[derive(Debug, Clone)]
 pub struct Places {
-    /// Its rendered files: `muster/`, and others singly in `at/`.
+    /// Rendered files: the directory `muster/`, and individually mounted files in `at/`.
     pub files: PathBuf,
     /// Its data directories, `<volume>/data`.
     pub data: PathBuf,
@@ -76,7 +76,7 @@ pub fn container(plan: &HostPlan, member: &MemberPlan, places: &Places, first: b
     }
     let mut tmpfs = BTreeMap::from(DEFAULT_TMPFS.map(|path| (path.to_owned(), TMPFS_BYTES)));
     tmpfs.extend(rendered.tmpfs.iter().map(|spec| (spec.path.clone(), spec.bytes)));
-    // Mounted over a volume, it would take what is to last.
+    // A tmpfs would hide a volume at the same path, and the data would not persist.
     tmpfs.retain(|path, _| rendered.volumes.iter().all(|volume| volume.path != *path));
     let published = |port: &muster_model::plan::PortSpec| Some((port.port, port.protocol, port.publish?));
     NewContainer {
@@ -105,7 +105,7 @@ pub fn container(plan: &HostPlan, member: &MemberPlan, places: &Places, first: b
     }
 }
 
-/// The same container as the engine shows it right after it was made.
+/// The status of a container that has just been created.
 #[must_use]
 pub fn made(id: String, member: &MemberPlan, container: NewContainer, first: bool) -> ContainerStatus {
     ContainerStatus {
@@ -123,14 +123,14 @@ pub fn made(id: String, member: &MemberPlan, container: NewContainer, first: boo
     }
 }
 
-/// `SERVICE-SLOT`. The kernel takes no more than 64 bytes, and the name of a service alone can have 63.
+/// `SERVICE-SLOT`, shortened if necessary: the kernel allows 64 bytes, and a service name alone can have 63.
 fn hostname(member: &MemberPlan) -> String {
     let (service, index) = (member.slot.service.as_str(), format!("-{}", member.slot.index));
     let room = HOSTNAME_LEN_MAX.saturating_sub(index.len()).min(service.len());
     format!("{}{index}", service[..room].trim_end_matches('-'))
 }
 
-/// A container of its own on the same volumes: no network, no ports, no files but the member's.
+/// A one-shot container with the member's volumes and files, but without networks or ports.
 #[must_use]
 pub fn one_shot(
     plan: &HostPlan,
@@ -152,7 +152,7 @@ pub fn one_shot(
     made
 }
 
-/// Takes the member's volumes away from a container: what it writes there is gone with it.
+/// Replaces the member's volumes with tmpfs mounts, so that the container's writes are discarded.
 pub fn set_apart(made: &mut NewContainer, member: &MemberPlan) {
     for volume in &member.rendered.volumes {
         made.mounts.retain(|mount| mount.target != volume.path);
@@ -169,7 +169,7 @@ fn mounts(member: &MemberPlan, places: &Places) -> Vec<Bind> {
             read_only: true,
         })
         .collect();
-    // Always there, so that a first reloadable file needs no new container.
+    // Always mounted, so that adding the first reloadable file needs no new container.
     let target = MOUNT.trim_end_matches('/').to_owned();
     mounts.push(Bind { source: places.files.join("muster"), target, read_only: true });
     let volumes = member.rendered.volumes.iter().map(|volume| Bind {
@@ -181,7 +181,7 @@ fn mounts(member: &MemberPlan, places: &Places) -> Vec<Bind> {
     mounts
 }
 
-/// The directory inside that all reloadable files share.
+/// The directory in the container that holds all reloadable files.
 pub const MOUNT: &str = "/muster/";
 
 /// The name under `at/` of a file that has its own mount.

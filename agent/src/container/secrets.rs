@@ -12,13 +12,13 @@ pub type SecretMap = BTreeMap<String, Secret<Vec<u8>>>;
 /// The text with every `${secret:NAME}` replaced.
 ///
 /// # Errors
-/// The name of the first secret that is not there.
+/// The name of the first missing secret.
 pub fn fill_in(text: &str, secrets: &SecretMap) -> Result<Secret<Vec<u8>>, String> {
     let mut parts = text.split(OPENING);
     let mut filled = Secret::new(parts.next().unwrap_or_default().as_bytes().to_vec());
     for part in parts {
         let Some((name, rest)) = part.split_once('}') else {
-            // No end: it was no reference.
+            // Without a closing brace, this is literal text.
             filled = Secret::new([filled.expose(), OPENING.as_bytes(), part.as_bytes()].concat());
             continue;
         };

@@ -14,25 +14,20 @@ const LABEL_LENDERS: &str = "muster.lenders";
 /// One container that carries our platform's label.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerStatus {
-    /// The engine's id.
     pub id: String,
-    /// Its name.
     pub name: String,
-    /// The member it is for.
     pub member: MemberId,
-    /// The member's slot.
     pub slot: Slot,
-    /// The revision it was made of.
+    /// The revision that the container was created from.
     pub revision: Revision,
-    /// `Rendered::container_hash` it was made of.
+    /// `Rendered::container_hash` at creation.
     pub hash: String,
-    /// Restarts that the plan had asked for when it was made.
+    /// The plan's restart counter at creation.
     pub restarts: u64,
-    /// Made with the variant of the command for the first start.
+    /// Whether it was created with the first-start command.
     pub first: bool,
-    /// Networks it is in, with its fixed addresses.
+    /// Its fixed addresses by network.
     pub addresses: BTreeMap<Name, Ipv4Addr>,
-    /// What it does.
     pub state: ContainerPhase,
     /// What its options meant when it was created.
     pub setup: Setup,
@@ -76,34 +71,32 @@ impl Setup {
     }
 }
 
-/// What a container does.
+/// A container's lifecycle state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ContainerPhase {
-    /// Made, never started.
+    /// Created but never started.
     Created,
-    /// Running.
     Running {
-        /// By the engine's clock.
+        /// The start time according to Docker.
         since: Timestamp,
     },
-    /// Not running any more; confirmed.
+    /// Confirmed to have exited.
     Stopped {
         /// Exit code.
         code: i64,
     },
-    /// The engine is taking it away.
+    /// Docker is removing it.
     Removing,
 }
 
 impl ContainerStatus {
-    /// Whether it runs.
     #[must_use]
     pub const fn running(&self) -> bool {
         matches!(self.state, ContainerPhase::Running { .. })
     }
 }
 
-/// The one name that a member's container may have.
+/// The name of a member's container. It is deterministic, so Docker rejects a duplicate.
 #[must_use]
 pub fn container_name(slot: &Slot, member: MemberId) -> String {
     format!("muster-{}-{}-m{}", slot.service, slot.index, member)

@@ -25,33 +25,31 @@ use crate::state::identity_dir::{Coordinator, IdentityDir, Record, mesh_key, mes
 use crate::state::store::Store;
 use crate::storage::volumes::Volumes;
 
-/// In the state directory until the host has joined: a token is used up by its first key, so the same one is shown again when
-/// an answer was lost.
+/// The key file in the state directory until the host has joined. A token is bound to the first key that uses it, so a retry
+/// after a lost response must present the same key.
 pub const KEY: &str = "join.key";
 
-/// What an operator says when a host joins.
+/// The options of `muster-agent join`.
 #[derive(Debug, Clone)]
 pub struct JoinOptions {
     /// Coordinators to ask, `host:port`.
     pub coordinators: Vec<String>,
-    /// The token.
     pub token: String,
-    /// Name of the host; absent = its host name.
+    /// The host's name in the platform. Defaults to its hostname.
     pub name: Option<String>,
-    /// Its public address; absent = the one that reaches the coordinator.
+    /// The host's public address. Defaults to the source address of the route to a coordinator.
     pub advertise: Option<String>,
     /// Failure domain.
     pub zone: Option<String>,
-    /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// Exchange the identity and keep everything else.
+    /// Replace the identity and keep all other state.
     pub adopt: bool,
 }
 
-/// Joins; the record that was written.
+/// Joins a platform and returns the stored record.
 ///
 /// # Errors
-/// The host has joined already, the token is wrong, or no coordinator agrees.
+/// The host has already joined, the token is invalid, or no coordinator accepts the request.
 pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
     let held = StateDir::open(state).context(
         "cannot open the state directory; if the agent is running, run `systemctl stop muster-agent` first",
@@ -67,7 +65,7 @@ pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
             record.platform_name
         );
     }
-    // Plans for a new host count from the beginning: all of them would be older than that one.
+    // A new host's plan generations start over, so a leftover plan would make all of them appear outdated.
     if !dir.exists()
         && let Some(plan) = Store::new(state).plan()?
     {
@@ -83,10 +81,10 @@ pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
         None if dir.exists() => dir.record()?.name,
         None => host_name()?,
     };
-    // The key is the host: it survives an adoption.
+    // The key identifies the host, so an adoption keeps it.
     let waiting = state.join(KEY);
     let mesh = mesh_key_path(state);
-    // A new host, even on an old disk: with the mesh key of the one before, both would be the same peer to all others.
+    // A new host on an old disk needs a new mesh key, or peers could not tell it from its predecessor.
     if !dir.exists() && !waiting.exists() && mesh.exists() {
         std::fs::remove_file(&mesh).context("cannot remove the mesh key of the previous host")?;
     }
@@ -122,7 +120,7 @@ pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
         coordinators: coordinators.collect(),
         adopted: wish.adopt,
     };
-    // Each platform numbers its members from the beginning: one would find the data of another there, and be refused for ever.
+    // Member ids start over in each platform. A new member would find foreign data under its id and never start.
     if !dir.exists() {
         let now = Timestamp(SystemClock::shared().now_ms());
         let moved = Volumes::open(state)?.put_all_aside(now).map_err(anyhow::Error::msg);
@@ -135,8 +133,8 @@ pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
     Ok(record)
 }
 
-/// Each one comes first once: one that does not reach the others answers, too, but agrees to nothing. The same key may use the
-/// token again.
+/// Sends the join request to each coordinator in turn, because a partitioned one accepts connections but cannot commit.
+/// Retries are safe: the same key may reuse the token.
 async fn ask(coordinators: &[String], token: &JoinToken, request: JoinRequest) -> anyhow::Result<JoinReply> {
     let tls = tls::join_config(token.ca().clone(), SystemClock::shared())?;
     let (mut order, mut left) = (coordinators.to_vec(), coordinators.len());
@@ -156,12 +154,12 @@ async fn ask_first(channel: Channel, request: JoinRequest) -> Result<JoinReply, 
     Ok(rpc::within(rpc::CALL, client.join(request)).await?.into_inner())
 }
 
-/// One that cannot be reached was followed by the next one already.
+/// Whether a coordinator was reached but could not serve the request. The dialer itself skips unreachable ones.
 fn is_cut_off(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) && dial::unreachable(status).is_none()
 }
 
-/// A status in words for people: who could not be reached, or what the coordinator said.
+/// Converts a status to a message: the unreachable addresses, or the coordinator's error.
 fn readable(status: Status) -> anyhow::Error {
     match dial::unreachable(&status) {
         Some(unreachable) => anyhow::anyhow!("{unreachable}"),
@@ -176,7 +174,7 @@ fn host_name() -> anyhow::Result<Name> {
     Name::new(short).context("the system hostname is not a valid host name; set one with --name")
 }
 
-/// The address from which the first reachable coordinator would be reached. Sends nothing.
+/// The source address of the route to the first routable coordinator. No packet is sent.
 fn own_address(coordinators: &[String]) -> anyhow::Result<String> {
     let found = coordinators.iter().find_map(|coordinator| {
         let to = coordinator.to_socket_addrs().ok()?.next()?;
@@ -210,7 +208,7 @@ mod tests {
 
     use super::*;
 
-    /// A coordinator that reaches the others, or does not.
+    /// A coordinator, and whether it has a quorum.
     #[derive(Debug)]
     struct Fake(bool);
 
@@ -237,7 +235,7 @@ mod tests {
         }
     }
 
-    /// Where it listens.
+    /// Starts a fake coordinator and returns its address.
     async fn start(tasks: &TaskGroup, ca: &Ca, connected: bool) -> String {
         let (clock, key, shop) =
             (SystemClock::shared(), NodeKey::generate().unwrap(), Name::new("shop").unwrap());

@@ -19,14 +19,14 @@ use crate::container::{options, profile};
 use crate::shared::{Shared, side_channel};
 use crate::state::identity_dir::Link;
 
-/// Programs at the same time.
+/// Maximum number of concurrent commands.
 const PROGRAMS_MAX: usize = 8;
 /// Messages that wait for a slow reader.
 const QUEUE: usize = 16;
-/// Longest run: a forgotten terminal ends.
+/// Maximum run time, so that a forgotten terminal is closed.
 const LIFE: Duration = Duration::from_secs(12 * 3600);
 
-/// Begins what the coordinator asks for.
+/// Runs the commands that operators request through the coordinator.
 pub struct ExecSessions {
     shared: Arc<Shared>,
     link: Arc<Link>,
@@ -35,13 +35,13 @@ pub struct ExecSessions {
 }
 
 impl ExecSessions {
-    /// None yet; they end with the group.
+    /// The commands end when `group` is cancelled.
     #[must_use]
     pub fn new(shared: Arc<Shared>, link: Arc<Link>, group: TaskGroup) -> Self {
         Self { shared, link, group, places: Arc::new(Semaphore::new(PROGRAMS_MAX)) }
     }
 
-    /// Begins one; how it went is said to the coordinator alone.
+    /// Starts a command in the background. Its result goes to the coordinator.
     pub fn begin(&self, request: ProgramRequest) {
         let (shared, link) = (Arc::clone(&self.shared), Arc::clone(&self.link));
         let (places, stop) = (Arc::clone(&self.places), self.group.token());
@@ -83,14 +83,14 @@ async fn attend(
     let part = async {
         out.send(ProgramOutput { end: Some(end), ..ProgramOutput::default() }).await.ok();
         drop(out);
-        // The coordinator hangs up once it has everything.
+        // The coordinator closes the stream once it has received everything.
         while let Ok(Ok(Some(_))) = tokio::time::timeout(rpc::CALL, inbound.message()).await {}
     };
     stop.run_until_cancelled(part).await;
     Ok(())
 }
 
-/// Its words until the operator's side is gone.
+/// The client's input, until it disconnects.
 fn words(inbound: &mut tonic::Streaming<ProgramInput>) -> impl futures::Stream<Item = Input> + Send + '_ {
     futures::stream::unfold(inbound, |inbound| async move {
         let word = inbound.message().await.ok()??;
@@ -108,8 +108,8 @@ fn size_of(size: TerminalSize) -> Size {
     Size { rows: cells(size.rows), columns: cells(size.columns) }
 }
 
-/// Runs it to its end. When the session or its time ends, its operator counts as gone, and nobody listens any more: it is hung up on,
-/// and an open transaction does not keep its locks for ever.
+/// Runs the command to completion. When the session ends or the time limit expires, the process receives SIGHUP as on a
+/// disconnect, so that an open transaction does not keep its locks.
 async fn run(
     shared: &Shared,
     request: &ProgramRequest,
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
     use crate::fixtures;
 
-    /// Dropped where it stands, the program would run on inside, with its locks.
+    /// If the future were only dropped, the process would keep running with its locks.
     #[tokio::test]
     async fn a_program_hears_that_its_operator_is_gone_when_the_session_ends() {
         let dir = tempfile::tempdir().unwrap();
@@ -181,7 +181,7 @@ mod tests {
         let stop = CancellationToken::new();
         stop.cancel();
         let whole = run(&shared, &request, futures::stream::pending().boxed(), &out, &stop);
-        // The engine in memory ends a program with 3 once nobody says anything any more.
+        // The fake runtime exits with 3 when the input stream ends.
         assert_eq!(tokio::time::timeout(Duration::from_secs(5), whole).await.unwrap(), Ok(3));
     }
 }

@@ -18,13 +18,13 @@ use crate::shared::Shared;
 use crate::telemetry::Cgroups;
 use crate::telemetry::logs::query::Search;
 
-/// Readers at the same time.
+/// Maximum number of concurrent log streams.
 const READERS_MAX: usize = 32;
-/// Lines of the past.
+/// Maximum lines of history.
 const TAIL_MAX: u32 = 10_000;
 /// Bytes in one message.
 const CHUNK_MAX: usize = 16 * 1024;
-/// Bytes of the past in all.
+/// Maximum bytes of history.
 const PAST_MAX: usize = 8 << 20;
 
 /// The readers of one session.
@@ -37,13 +37,13 @@ pub struct Readers {
 }
 
 impl Readers {
-    /// None yet; chunks go to `out`.
+    /// Chunks are sent to `out`.
     #[must_use]
     pub fn new(shared: Arc<Shared>, group: TaskGroup, out: mpsc::Sender<LogChunk>) -> Self {
         Self { shared, group, out, open: BTreeMap::new(), cgroups: Arc::default() }
     }
 
-    /// Begins, or ends, reading.
+    /// Starts or cancels a log stream.
     pub fn handle(&mut self, request: &LogRequest) {
         if request.cancel {
             if let Some(token) = self.open.remove(&request.request) {
@@ -52,7 +52,7 @@ impl Readers {
             return;
         }
         self.open.retain(|_, token| !token.is_cancelled());
-        // A member that says nothing must not hold up the end of the session: the next one would wait for it.
+        // An idle stream must end with the session, because the next session waits for it.
         let token = self.group.token().child_token();
         let refusal =
             (self.open.len() >= READERS_MAX).then(|| "too many log streams on this host".to_owned());
@@ -88,7 +88,7 @@ async fn read(
 ) -> Result<LogChunk, String> {
     if request.bundle {
         let file = shared.bundle().await.map_err(|error| format!("{error:#}"))?;
-        // Not copied as a whole: it is megabytes, with secrets.
+        // Copied in chunks: the file has megabytes and contains secrets.
         for part in file.expose().chunks(CHUNK_MAX) {
             send(out, request.request, Bytes::copy_from_slice(part)).await?;
         }
@@ -139,7 +139,7 @@ async fn read(
     Ok(LogChunk::default())
 }
 
-/// In pieces, so that beats never wait for long.
+/// Sends the data in chunks, so that it does not delay heartbeats.
 async fn send(out: &mpsc::Sender<LogChunk>, request: u64, mut all: Bytes) -> Result<(), String> {
     while !all.is_empty() {
         let data = all.split_to(all.len().min(CHUNK_MAX));
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
     use crate::fixtures;
 
-    /// Without a session its host would count as down.
+    /// Otherwise the next session would be delayed, and the host would count as down.
     #[tokio::test]
     async fn whoever_follows_a_silent_member_ends_with_the_session() {
         let dir = tempfile::tempdir().unwrap();

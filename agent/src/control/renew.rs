@@ -16,9 +16,9 @@ use muster_runtime::tls::Credentials;
 use crate::shared::handshake::hello;
 use crate::state::identity_dir::{Coordinator, Link};
 
-/// Longest sleep, because the wall clock can be set while we sleep.
+/// Interval of the expiry check. It polls because the wall clock can be set during a sleep.
 const LOOK: Duration = Duration::from_secs(1);
-/// Longest wait of a host with its renewal after the CA was rotated.
+/// Maximum delay of the renewal after a CA rotation.
 const STAGGER: Duration = Duration::from_secs(3);
 /// Delays between renewal attempts.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -39,7 +39,7 @@ async fn keep_valid(link: &Link, clock: &SharedClock) {
             link.tls.credentials().is_none_or(|ours| ours.certificate().renew_at_ms() <= clock.now_ms());
         let rotated = link.ca_changed();
         if rotated {
-            // Not all hosts at once.
+            // Spreads the hosts' requests over time.
             tokio::time::sleep(stagger(link)).await;
         }
         if !due && !rotated {
@@ -51,12 +51,12 @@ async fn keep_valid(link: &Link, clock: &SharedClock) {
             Ok(()) => tracing::info!("certificate renewed"),
             Err(error) => tracing::warn!(%error, "cannot renew the certificate; will retry"),
         }
-        // After a success too: with a clock ahead of the coordinators' the new one is due at once.
+        // Also after a success: if this clock is ahead of the coordinators', the new certificate is due immediately.
         tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 
-/// Of each host another one.
+/// A delay derived from the host's name.
 fn stagger(link: &Link) -> Duration {
     let sum: u32 =
         link.name.as_str().bytes().fold(0, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte.into()));

@@ -35,46 +35,47 @@ use crate::shared::Shared;
 use crate::shared::handshake::hello;
 use crate::state::identity_dir::Link;
 
-/// Beats come at this interval unless the coordinator asks for another one.
+/// The heartbeat interval, unless the coordinator sets another.
 const BEAT: Duration = Duration::from_millis(500);
-/// Changes within this time go together.
+/// Changes within this time share one report.
 const COALESCE: Duration = Duration::from_millis(100);
 /// The same while a host is down: a failover may be waiting for the report.
 const COALESCE_IN_OUTAGE: Duration = Duration::from_millis(10);
 /// A report goes out at least this often.
 const REPORT: Duration = Duration::from_secs(10);
-/// Without a word for this long the coordinator is gone: it acknowledges every beat. Shorter than any silence that counts as
-/// *down*: a connection that broke without a sign must not cost a healthy host its members.
+/// The session ends after this long without a message; the coordinator acknowledges every heartbeat. It is shorter than the
+/// timeout that marks a host as down, so a silently broken connection does not cost a healthy host its members.
 const SILENCE: Duration = Duration::from_secs(2);
 /// The same if the coordinator's host has also stopped responding to ping.
 const SILENCE_OF_LOST: Duration = Duration::from_secs(1);
-/// The same while other things come, but no answer to a beat: what this host says may be lost on its way.
+/// The same if messages arrive but no heartbeat is acknowledged: outgoing packets may be getting lost.
 const UNANSWERED: Duration = Duration::from_secs(3);
 /// Delays between connection attempts, before jitter.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-/// Wait of a host that nothing but refusals answered for so long: it was removed or revoked. Sooner it may be that a
-/// coordinator does not know it yet.
+/// The retry delay once every attempt has been denied for `REFUSED_FOR`, which means that the host was removed or revoked. A
+/// shorter series can come from a coordinator that does not know the host yet.
 const UNWANTED: Duration = Duration::from_secs(60);
 const REFUSED_FOR: Duration = Duration::from_secs(600);
 
-/// A session that lasts so long is this machine's alone. A clone gets one, too, whenever a new leader has not met both yet.
+/// A session of this age shows that this machine is not a duplicate. A clone can hold one briefly, until a new leader has
+/// seen both machines.
 const UNDISPUTED: Duration = Duration::from_secs(10);
 
-/// Most reasons that are logged between two sessions.
+/// Maximum number of distinct errors logged between two sessions.
 const SAID_MAX: usize = 16;
 
-/// Addresses of one host's members; more are not believed.
+/// Maximum number of addresses read from one list of an acknowledgement.
 const DOWN_ADDRESSES_MAX: usize = 1_000;
 
 /// How a session ended.
 enum End {
-    /// The answering coordinator does not lead; it knows who does, or not.
+    /// The coordinator is not the leader. Holds the leader's address, which is empty if unknown.
     NotLeader(String),
-    /// It was one, and broke.
+    /// An established session was interrupted.
     Broke(String),
-    /// It never began.
+    /// No session could be established.
     Failed(String),
-    /// It never began: this host may not.
+    /// The coordinator denied this host access.
     Unwanted(String),
 }
 
@@ -95,7 +96,7 @@ async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, over: &
         over.run_until_cancelled(shared.until_silent(false)).await;
         let local = TaskGroup::new();
         let end = over.run_until_cancelled(session(shared, link, inbox, &local)).await;
-        // At the agent's end too: programs of operators are hung up on here.
+        // Also at shutdown: this terminates the operators' exec sessions.
         local.drain(Duration::from_secs(1)).await.ok();
         let Some(end) = end else { return };
         refused = matches!(end, End::Unwanted(_)).then(|| refused.unwrap_or_else(Instant::now));
@@ -113,7 +114,7 @@ async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, over: &
                 said.clear();
             }
             End::Failed(why) | End::Unwanted(why) => {
-                // Each reason once: a host that must join again learns it from this line.
+                // Each error is logged once. This line tells the operator if the host must join again.
                 if said.len() < SAID_MAX && said.insert(why.clone()) {
                     tracing::warn!(why, "cannot connect to the leader; retrying");
                 }
@@ -136,7 +137,7 @@ async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, over: &
     }
 }
 
-/// The first endpoint answered and was no use.
+/// Moves the first endpoint to the end of the list.
 fn try_next(link: &Link) {
     let mut list = Vec::clone(&link.endpoints.list());
     if !list.is_empty() {
@@ -145,12 +146,12 @@ fn try_next(link: &Link) {
     }
 }
 
-/// Between half and all of the span.
+/// A random duration between half of `span` and all of it.
 fn jittered(span: Duration) -> Duration {
     let mut byte = [0_u8; 1];
     match simulated::world() {
         Some(world) => byte[0] = world.random().to_le_bytes()[0],
-        // Without randomness all wait the whole span.
+        // Without a random source, use the full span.
         None if getrandom::fill(&mut byte).is_err() => byte[0] = u8::MAX,
         None => {}
     }
@@ -168,7 +169,7 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, local: &
     let speaker = Speaker { shared: Arc::clone(shared), link: Arc::clone(link), out, logs: log_in, beat };
     let ended = local.token();
     let until = ended.clone();
-    // By itself it would notice only with its next beat, and so long the next session would wait for it.
+    // Without cancellation, the sender would end only at its next heartbeat and delay the next session.
     local.spawn("beats", OnError::Shutdown, async move {
         until.run_until_cancelled(speaker.run()).await.unwrap_or(Ok(()))
     });
@@ -299,7 +300,7 @@ const fn said(message: from_agent::Message) -> FromAgent {
     FromAgent { message: Some(message) }
 }
 
-/// What cannot be read is left out: then nothing is reset for that host.
+/// Parses a down host. An invalid entry is skipped, so no connection to that host is reset.
 fn down_host(said: &muster_proto::agents::DownHost) -> Option<DownHost> {
     let addresses = said.addresses.iter().take(DOWN_ADDRESSES_MAX).map(|address| address.parse());
     Some(DownHost {
@@ -310,7 +311,7 @@ fn down_host(said: &muster_proto::agents::DownHost) -> Option<DownHost> {
     })
 }
 
-/// The outgoing half: beats first, then reports, then logs.
+/// The sending half of a session. Heartbeats have priority over reports, and reports over logs.
 struct Speaker {
     shared: Arc<Shared>,
     link: Arc<Link>,
@@ -399,7 +400,7 @@ impl Speaker {
     }
 }
 
-/// A report without what changes all the time.
+/// The report without timestamps and durations, for detecting changes.
 fn comparable(report: &Report) -> Report {
     let mut report = report.clone();
     for probe in report.members.iter_mut().flat_map(|member| &mut member.probes) {

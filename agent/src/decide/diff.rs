@@ -23,7 +23,6 @@ pub struct Step {
     pub member: MemberId,
     /// Docker's id of the member's container, if it has one.
     pub container: Option<String>,
-    /// What to do.
     pub kind: StepKind,
 }
 

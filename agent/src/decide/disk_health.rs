@@ -59,7 +59,7 @@ impl DiskHealth {
         (self.lasted >= REPORTED_AFTER).then_some((cause, self.lasted))
     }
 
-    /// What an operator should know.
+    /// The condition to report once a fault has lasted long enough.
     #[must_use]
     pub fn condition(&self) -> Option<Condition> {
         let (cause, _) = self.fault().filter(|(_, lasted)| *lasted >= SHOWN_AFTER)?;

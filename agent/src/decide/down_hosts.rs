@@ -1,5 +1,7 @@
-//! Which hosts' members are reset, and what an operator should know of it. Pure: fed with what the leader says and with
-//! echoes, it touches no network.
+//! Decides which addresses this host rejects connections to, and which conditions it reports about them.
+//!
+//! A host's members are rejected only if the leader reports it as down and it does not respond to this host's pings, so a
+//! failed agent alone interrupts no traffic. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -8,19 +10,17 @@ use muster_model::ids::{HostId, Name};
 use muster_model::observed::Condition;
 use muster_model::time::{Millis, Timestamp};
 
-/// Without an echo for this long a host is dark from here.
+/// A host counts as unreachable after this long without a ping reply.
 const DARK_AFTER: Millis = Millis(1_000);
-/// Without a question for this long this agent stood still, or was busy: it read no answers either.
+/// A longer gap between two rounds of pings means that this agent was suspended or busy, and read no replies either.
 const PAUSE: Millis = Millis(500);
-/// What the leader said last counts for this long without being said again.
+/// How long the leader's last list stays valid.
 const COUNTS_FOR: Millis = Millis::seconds(60);
 
-/// A host that the coordinators say is down, with what was placed on it.
+/// A host that the leader reports as down.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DownHost {
-    /// The host.
     pub host: HostId,
-    /// Its name.
     pub name: Name,
     /// Addresses of its members.
     pub addresses: BTreeSet<Ipv4Addr>,
@@ -28,20 +28,20 @@ pub struct DownHost {
     pub impaired: bool,
 }
 
-/// What is known of the other hosts.
+/// Combines the leader's list of down hosts with this host's ping results.
 #[derive(Debug, Default)]
 pub struct Tracker {
     told: Vec<DownHost>,
     told_at: Timestamp,
     fenced: BTreeSet<Ipv4Addr>,
-    /// When each host was asked first without a pause since, and when it answered last.
+    /// Since when each host has been pinged without a gap.
     asked: BTreeMap<HostId, Timestamp>,
     asked_last: Timestamp,
     answered: BTreeMap<HostId, Timestamp>,
 }
 
 impl Tracker {
-    /// What the leader says now; it replaces what it said before.
+    /// Replaces the leader's list of down hosts.
     pub fn tell(&mut self, told: Vec<DownHost>, now: Timestamp) {
         self.told = told;
         self.told_at = now;
@@ -52,8 +52,8 @@ impl Tracker {
         self.fenced = addresses;
     }
 
-    /// These hosts are asked for an echo from now on, and no others. To be said before each judgement: after
-    /// a pause only who was dark before still is, and the silence of all others counts anew.
+    /// Records which hosts are being pinged. Call it before each evaluation: after a gap, hosts that were already
+    /// unreachable remain so, and the timeout of all others restarts.
     pub fn asking(&mut self, hosts: &BTreeSet<HostId>, now: Timestamp) {
         let last = std::mem::replace(&mut self.asked_last, now);
         if now.since(last) > PAUSE {
@@ -68,17 +68,17 @@ impl Tracker {
         }
     }
 
-    /// Nobody could be asked, for a reason of our own: silence proves nothing.
+    /// Restarts all timeouts after a local failure to ping, during which missing replies prove nothing.
     pub fn asked_nobody(&mut self) {
         self.asked.clear();
     }
 
-    /// A host answered.
+    /// Records a ping reply.
     pub fn answer(&mut self, host: &HostId, now: Timestamp) {
         self.answered.insert(host.clone(), now);
     }
 
-    /// Dark from where we stand: asked for long enough, and silent for as long.
+    /// Whether the host has been pinged for `UNREACHABLE_AFTER` without a reply.
     fn dark(&self, host: &HostId, now: Timestamp) -> bool {
         let Some(asked) = self.asked.get(host) else { return false };
         let heard = self.answered.get(host).map_or(*asked, |answered| *answered.max(asked));
@@ -104,14 +104,14 @@ impl Tracker {
         dark.flat_map(|down| &down.addresses).chain(fenced).copied().collect()
     }
 
-    /// What an operator should know.
+    /// Conditions that say whether each down host still responds to ping. Impaired hosts are omitted.
     #[must_use]
     pub fn conditions(&self, now: Timestamp) -> Vec<Condition> {
         let condition = |down: &DownHost| {
             let name = &down.name;
             let dark = self.dark(&down.host, now);
             if !dark && !self.answered.contains_key(&down.host) {
-                // It was asked only a moment ago, or cannot be: nobody knows whether it answers.
+                // Reachability is unknown: pinging has just started, or is not possible.
                 return None;
             }
             let (code, text) = if dark {
@@ -155,7 +155,7 @@ mod tests {
         }
     }
 
-    /// Asks hosts 1 and 2 from 0 on.
+    /// A tracker that pings hosts 1 and 2 from time 0.
     fn tracker() -> Tracker {
         let mut tracker = Tracker::default();
         tracker.asking(&[host(1), host(2)].into(), Timestamp(0));

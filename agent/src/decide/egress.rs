@@ -10,8 +10,8 @@ pub fn may_leave(plan: &HostPlan, member: &MemberPlan) -> bool {
     member.rendered.options.egress || member.addresses.iter().any(|place| is_open(plan, place))
 }
 
-/// The addresses in closed networks of members that may leave. Docker gives a container the default route of the network whose
-/// name comes first, and before version 28 it cannot be told otherwise: such a member may have to leave from any of its addresses.
+/// The addresses in closed networks of members that are allowed egress. Docker takes a container's default route from the
+/// network whose name sorts first, which is not configurable before version 28, so any address may be the source.
 pub fn let_out(plan: &HostPlan) -> Vec<Ipv4Addr> {
     let places = plan.members.iter().filter(|member| may_leave(plan, member)).flat_map(|m| &m.addresses);
     places.filter(|place| !is_open(plan, place)).map(|place| place.address).collect()

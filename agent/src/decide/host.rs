@@ -15,24 +15,23 @@ use crate::state::persistent::PersistentState;
 use crate::state::runs::RunRecord;
 use crate::storage::known_volumes::KnownVolumes;
 
-/// A first start that ran this long succeeded, if no probe said so earlier.
+/// A first start counts as successful after this run time, even without a successful probe.
 pub const FIRST_START_LASTED: Millis = Millis(10_000);
 /// Wait before a failed reload is tried again.
 const RELOAD_AGAIN: Millis = Millis(2_000);
 
-/// The ledger, and what is remembered until the agent ends.
+/// The persistent and in-memory state from which the agent derives its steps.
 #[derive(Debug, Clone, Default)]
 pub struct Host {
-    /// What outlives the agent.
+    /// The state that survives an agent restart.
     pub ledger: PersistentState,
-    /// By member.
     pub memory: BTreeMap<MemberId, Memory>,
-    /// Members with a step or an exclusive task under way.
+    /// Members with a step or an exclusive task in progress.
     pub busy: BTreeSet<MemberId>,
 }
 
-/// Whether nothing speaks against the first start being over. An engine with an id of its own has it once its data is
-/// made: before, one that was interrupted must make it again.
+/// Whether the member has reported its system id, or has none. A database gets that id when its data is initialized, so an
+/// interrupted first start must be repeated until then.
 fn has_told(ledger: &PersistentState, member: &MemberPlan) -> bool {
     let known = ledger.volumes.get(&member.member).and_then(|known| known.system_id.as_ref());
     member.rendered.system_id.is_none() || known.is_some()
@@ -41,22 +40,21 @@ fn has_told(ledger: &PersistentState, member: &MemberPlan) -> bool {
 /// How a step ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// The engine confirmed it.
+    /// Docker confirmed the step.
     Done,
-    /// The engine made this container.
+    /// Docker created this container.
     Made(ContainerStatus),
-    /// It failed.
     Failed(Refusal),
-    /// The engine did not answer: the next list tells.
+    /// Docker did not respond. The next listing shows the result.
     Unknown,
     /// A release: whether it took effect.
     Released(bool),
-    /// The guard of this name did not hold; nothing was done.
+    /// The named guard failed, so nothing was done.
     Guarded(String),
 }
 
 impl Host {
-    /// Takes in the engine's complete list. True = the ledger changed and must be written.
+    /// Processes a complete container listing. Returns true if the state must be saved.
     pub fn observe(&mut self, now: Timestamp, seen: &[ContainerStatus]) -> bool {
         let Some(plan) = self.ledger.plan.take() else { return false };
         let mut changed = false;
@@ -105,7 +103,7 @@ impl Host {
             changed = true;
         }
         self.ledger.plan = Some(plan);
-        // An older state directory that was put back does not know the data of what was made since.
+        // A restored state directory lacks the volumes of containers that were created later.
         for container in seen {
             let is_unknown = !self.ledger.volumes.contains_key(&container.member);
             changed |= is_unknown && self.note_volumes(container.member);
@@ -113,7 +111,7 @@ impl Host {
         changed
     }
 
-    /// A probe of the member answered well: its first start succeeded. True = the ledger must be written.
+    /// Records a successful probe, which can complete the first start. Returns true if the state must be saved.
     pub fn probe_succeeded(&mut self, member: MemberId) -> bool {
         let told = self.member(member).is_none_or(|plan| has_told(&self.ledger, plan));
         told && self.ledger.started.contains(&member) && self.ledger.first_done.insert(member)
@@ -145,13 +143,13 @@ impl Host {
         if member.rendered.options.user.is_some() { looked_up() } else { Some(member.rendered.user) }
     }
 
-    /// The plan acted on.
+    /// The current plan.
     #[must_use]
     pub fn plan(&self) -> Option<&HostPlan> {
         self.ledger.plan.as_deref()
     }
 
-    /// Before a step: the member's state is unknown from here on. True = the ledger must be written *before* acting.
+    /// Marks the member as busy before a step. Returns true if the state must be saved *before* the step runs.
     pub fn begin(&mut self, step: &Step) -> bool {
         self.busy.insert(step.member);
         match &step.kind {
@@ -175,7 +173,7 @@ impl Host {
         }
     }
 
-    /// After a step. True = the ledger must be written.
+    /// Records the outcome of a step. Returns true if the state must be saved.
     pub fn finish(&mut self, now: Timestamp, step: &Step, outcome: Outcome) -> bool {
         self.busy.remove(&step.member);
         let run_changed = match (&step.kind, &outcome) {
@@ -221,7 +219,7 @@ impl Host {
                 self.ledger.forget_member(step.member);
                 return true;
             }
-            // A stop that failed shows in the next list; the step then comes again.
+            // A failed stop shows in the next listing, and is then retried.
             _ => {}
         }
         run_changed
@@ -263,7 +261,7 @@ impl Host {
         true
     }
 
-    /// No member is started before this time: a drill took the whole host.
+    /// Prevents all starts until the end of a `kill-host` drill.
     pub fn hold_all(&mut self, until: Timestamp) {
         let members: Vec<MemberId> =
             self.plan().into_iter().flat_map(|plan| &plan.members).map(|member| member.member).collect();
@@ -272,12 +270,12 @@ impl Host {
         }
     }
 
-    /// Files of the member have changed: these actions are due, and no others.
+    /// Replaces the set of reload actions that the member's changed files require.
     pub fn reload_due(&mut self, member: MemberId, actions: BTreeSet<String>) {
         self.memory.entry(member).or_default().reloads = actions;
     }
 
-    /// Data was seen in the member's volumes. True = the ledger must be written.
+    /// Records that these volumes contain data. Returns true if the state must be saved.
     pub fn data_seen(&mut self, member: MemberId, volumes: impl IntoIterator<Item = Name>) -> bool {
         let Some(known) = self.ledger.volumes.get_mut(&member) else { return false };
         let before = known.with_data.len();
@@ -285,7 +283,7 @@ impl Host {
         known.with_data.len() != before
     }
 
-    /// Records the member's volumes, so that they are quarantined when it leaves. True = the ledger must be written.
+    /// Records the member's volumes, so that they are quarantined when it leaves. Returns true if the state must be saved.
     pub fn note_volumes(&mut self, member: MemberId) -> bool {
         let Some(plan) = self.member(member) else { return false };
         let slot = plan.slot.clone();
@@ -440,7 +438,7 @@ mod tests {
         assert!(state.probe_succeeded(M) && state.ledger.first_done.contains(&M));
     }
 
-    /// Without it nobody learned the id of its system, and its directory stayed when the member was gone.
+    /// Otherwise its system id is never recorded, and its directory remains after the member's removal.
     #[test]
     fn the_data_of_a_container_that_the_ledger_does_not_know_is_noted_when_it_is_seen() {
         let (mut state, seen) = started(|m| m.rendered.volumes.push(data_volume()));

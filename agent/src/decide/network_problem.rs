@@ -1,34 +1,33 @@
-//! What is wrong with a host's network, what it stops, and what to do about it.
+//! Problems with a host's network, and which starts they block.
 
 use muster_model::ids::Name;
 use muster_model::observed::Condition;
 
-/// One thing that is not as the plan wants it.
+/// A deviation from the planned network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// Stable short name, for example `net-overlap`.
     pub code: &'static str,
-    /// One sentence with the remedy.
+    /// One sentence, including the fix.
     pub text: String,
-    /// What must not start while it lasts.
     pub stops: Stops,
 }
 
-/// What must not start while a problem lasts. What runs already goes on.
+/// Which starts a problem blocks. Running containers are not affected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stops {
-    /// Nothing: it is only said.
+    /// The problem is only reported.
     Nothing,
     /// Jobs: other hosts are unreachable, and a failed run is not repeated.
     Jobs,
     /// Members that join this network.
     Network(Name),
-    /// Every member: protection is missing.
+    /// Every member with a network, because isolation is not in effect.
     Everything,
 }
 
 impl Problem {
-    /// Something that is only said.
+    /// A problem that is only reported.
     pub(crate) fn note(code: &'static str, text: impl Into<String>) -> Self {
         Self { code, text: text.into(), stops: Stops::Nothing }
     }
@@ -58,7 +57,7 @@ impl Problem {
         }
     }
 
-    /// As it goes to the coordinator.
+    /// The condition for the report.
     #[must_use]
     pub fn condition(&self) -> Condition {
         Condition { code: self.code.to_owned(), text: self.text.clone() }

@@ -1,12 +1,12 @@
-//! Checks of what else lives on a host and may disturb members later: settings of the kernel, upgrades, the uplink. They
-//! read files below a root, so that tests can make any host.
+//! Checks of host settings that can disturb members: the kernel, automatic upgrades and the uplink. They read files below a
+//! given root, so that tests can simulate a host.
 
 use std::fs;
 use std::path::Path;
 
 use super::finding::Finding;
 
-/// Bytes that the mesh takes of each packet outside: 60 with IPv4, 80 with IPv6.
+/// The mesh's overhead per packet in bytes: 60 with IPv4, 80 with IPv6.
 const MESH_TAKES: u32 = 80;
 /// Above this the kernel swaps out processes to keep file caches.
 const SWAPPINESS_MAX: u32 = 10;
@@ -20,7 +20,7 @@ fn read(root: &Path, path: &str) -> String {
     fs::read_to_string(root.join(path)).unwrap_or_default()
 }
 
-/// Memory limits of containers, and that connections to a dead host can be destroyed.
+/// Checks that the kernel can enforce memory limits and close connections to a lost host.
 fn kernel(root: &Path) -> Finding {
     let check = "kernel";
     let two = read(root, "sys/fs/cgroup/cgroup.controllers");
@@ -85,7 +85,7 @@ fn swap(root: &Path) -> Finding {
     )
 }
 
-/// Upgrades that come by themselves restart Docker at a time that nobody chose, on all hosts in the same hour.
+/// Unattended upgrades restart Docker at an unplanned time, on all hosts within the same hour.
 fn upgrades(root: &Path) -> Finding {
     let check = "upgrades";
     let mut text = String::new();
@@ -95,7 +95,7 @@ fn upgrades(root: &Path) -> Finding {
         text.push('\n');
     }
     let said = |line: &&str| !line.trim_start().starts_with("//") && !line.trim_start().starts_with('#');
-    // A list may stand on one line.
+    // A list can be written on one line.
     let parts: Vec<&str> = text.lines().filter(said).flat_map(|line| line.split(['{', ';'])).collect();
     let on = parts
         .iter()
@@ -114,7 +114,7 @@ fn upgrades(root: &Path) -> Finding {
     )
 }
 
-/// The interface of the default route, in the words of `ip -j route show default`, must carry full packets of the mesh.
+/// Checks that the default route's MTU fits a full mesh packet. `routes` is the output of `ip -j route show default`.
 pub fn uplink(root: &Path, routes: &str, mesh_mtu: u16) -> Finding {
     let check = "uplink";
     let routes: serde_json::Value = serde_json::from_str(routes).unwrap_or_default();
@@ -208,7 +208,7 @@ mod tests {
         let found = upgrades(host(&[program, auto, comment]).path());
         assert_eq!(found.verdict, Verdict::Warn);
         assert_eq!(upgrades(host(&[program, auto, listed]).path()).verdict, Verdict::Ok);
-        // On one line, as the remedy says it.
+        // The single-line form that the hint suggests.
         let remedy = found.remedy.split('`').nth(1).unwrap();
         let as_told = ("etc/apt/apt.conf.d/52muster", remedy);
         assert_eq!(upgrades(host(&[program, auto, as_told]).path()).verdict, Verdict::Ok, "{remedy}");

@@ -1,20 +1,20 @@
-//! Checks of the Docker Engine, from what it says of itself.
+//! Checks of Docker's version and settings.
 
 use ipnet::Ipv4Net;
 
 use super::finding::Finding;
 use crate::container::runtime::docker_facts::EngineFacts;
 
-/// Oldest API version that the agent speaks.
+/// Oldest supported API version.
 const API_MIN: [u32; 2] = [1, 41];
 
-/// Versions, without the last, that drop what other hosts send to a container and cannot be told to trust the mesh.
+/// Docker versions that drop traffic from other hosts to containers, and have no option to trust the mesh.
 const CLOSED: std::ops::Range<[u32; 2]> = [28, 0]..[28, 2];
 
-/// Oldest upstream runc without a known way out of the container (CVE-2024-21626).
+/// Oldest upstream runc without the container escape CVE-2024-21626.
 const RUNC_MIN: [u32; 3] = [1, 1, 12];
 
-/// All checks of the engine; only one if it does not answer.
+/// Runs all Docker checks. Returns a single failure if Docker does not respond.
 pub fn checks(facts: &Result<EngineFacts, String>, socket: &str, subnets: &[Ipv4Net]) -> Vec<Finding> {
     let facts = match facts {
         Ok(facts) => facts,
@@ -113,7 +113,7 @@ fn pools(facts: &EngineFacts, subnets: &[Ipv4Net]) -> Finding {
     }
 }
 
-/// The first numbers of a version; what is missing counts as 0.
+/// The first `N` components of a version. Missing ones are 0.
 fn numbers<const N: usize>(version: &str) -> [u32; N] {
     let mut found = version.split(|c: char| !c.is_ascii_digit()).filter_map(|part| part.parse().ok());
     std::array::from_fn(|_| found.next().unwrap_or(0))

@@ -1,12 +1,11 @@
-//! One line of the doctor, and how lines are set in columns.
+//! The results of `muster-agent doctor`, and their table format.
 
 use serde::Serialize;
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// As it should be.
     Ok,
     /// Works, with the stated drawback.
     Warn,
@@ -14,37 +13,32 @@ pub enum Verdict {
     Fail,
 }
 
-/// One line.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// How bad it is.
     pub verdict: Verdict,
-    /// What was looked at.
+    /// The name of the check.
     pub check: &'static str,
-    /// What was found.
     pub finding: String,
-    /// What to do; empty if nothing.
+    /// The suggested fix; empty if none is needed.
     pub remedy: String,
 }
 
 impl Finding {
-    /// All is well.
     pub(super) fn ok(check: &'static str, finding: impl Into<String>) -> Self {
         Self { verdict: Verdict::Ok, check, finding: finding.into(), remedy: String::new() }
     }
 
-    /// A drawback.
     pub(super) fn warn(check: &'static str, finding: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { verdict: Verdict::Warn, check, finding: finding.into(), remedy: remedy.into() }
     }
 
-    /// A stop.
     pub(super) fn fail(check: &'static str, finding: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { verdict: Verdict::Fail, check, finding: finding.into(), remedy: remedy.into() }
     }
 }
 
-/// Columns `verdict check finding`, the remedy on a line of its own below.
+/// Formats the columns `verdict check finding`, with each hint on the following line.
 pub(super) fn table(findings: &[Finding]) -> String {
     let width = findings.iter().map(|finding| finding.check.len()).max().unwrap_or(0);
     let mut text = String::new();

@@ -1,4 +1,4 @@
-//! How long the disk takes until a small write is safe.
+//! Measures how long the disk takes to make a small write durable.
 
 use std::fs::File;
 use std::io::Write;
@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 
 use super::finding::Finding;
 
-/// Writes that are timed; the median is judged, so that one slow write is no verdict.
+/// Number of timed writes. The median is used, so one slow write does not decide the result.
 const WRITES: usize = 15;
 /// Bytes of one write: about a commit record.
 const SIZE: usize = 4_096;
-/// All together take no longer.
+/// Time limit of the whole measurement.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// A commit waits for two of them, here and on a standby: above 20 ms an application feels it, and above 100 ms a
-/// coordinator's or etcd's entry needs a good part of the second after which a leader is doubted.
+/// A commit waits for two flushes, here and on a standby. Applications notice more than 20 ms. Above 100 ms, a Raft write of
+/// a coordinator or etcd takes a large part of the one-second election timeout.
 const SLOW: Duration = Duration::from_millis(20);
 const TOO_SLOW: Duration = Duration::from_millis(100);
 
-/// Times small writes in a file below `dir` that has no name, so that nothing stays.
+/// Times small writes to an unnamed temporary file in `dir` or its nearest existing ancestor.
 pub fn flush_time(dir: &Path) -> Finding {
     let check = "flush time";
     let existing = dir.ancestors().find(|dir| dir.exists()).unwrap_or_else(|| Path::new("/"));

@@ -1,4 +1,4 @@
-//! Checks of the host itself: programs, kernel settings, addresses, coordinators, clock, disk.
+//! Checks of the host: required tools, kernel settings, addresses, coordinators, clock and disk.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -16,7 +16,7 @@ use crate::network::filter::Ruleset;
 use crate::network::names::DEVICE;
 use crate::network::routes::{self, Route};
 
-/// Longest time until a coordinator must accept.
+/// Timeout for connecting to a coordinator.
 const CONNECT: Duration = Duration::from_secs(3);
 
 /// A clock before this moment (2026-01-01) was never set.
@@ -38,7 +38,7 @@ const OTHER_SUBNETS: &str = "`muster platform create` chooses free subnets. To c
 
 /// `nft` and `iptables`.
 pub async fn programs() -> Vec<Finding> {
-    // Only tried: nothing is loaded by `-c`.
+    // `-c` validates the rules without loading them.
     let nft = match run("nft", &["-c", "-f", "-"], &Ruleset::default().inet()).await {
         Ok(_) => Finding::ok("nftables", "the kernel accepts Muster's rules"),
         Err(error) => Finding::fail(
@@ -87,7 +87,7 @@ pub async fn kernel() -> Vec<Finding> {
     vec![bridge, forward]
 }
 
-/// Routes and Docker networks of others inside the platform's subnets.
+/// Finds foreign routes and Docker networks that overlap the platform's subnets.
 pub async fn overlaps(subnets: &[Ipv4Net], networks: &[EngineNetwork]) -> Vec<Finding> {
     let check = "subnets";
     let routes = match routes::read().await {
@@ -173,7 +173,7 @@ pub async fn coordinator(address: &str) -> Finding {
     }
 }
 
-/// Certificates are refused when the clock is wrong.
+/// Checks the clock, because certificate validation depends on it.
 pub async fn clock() -> Finding {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     if !(YEAR_MIN_S..YEAR_MAX_S).contains(&now) {

@@ -10,7 +10,7 @@ use crate::network::names::DEVICE;
 use crate::network::{device, key};
 use crate::state::mesh_key;
 
-/// A device of this name is made and removed at once, to learn whether the kernel can.
+/// The temporary device that tests for kernel WireGuard support.
 const PROBE: &str = "mu-doctor";
 
 /// All checks of the mesh.
@@ -24,7 +24,7 @@ async fn wireguard(gotatun: Option<PathBuf>) -> Finding {
     }
     if run("ip", &["link", "add", PROBE, "type", "wireguard"], "").await.is_ok() {
         let finding = probe_key().await;
-        // It was made a moment ago and nobody uses it; failing to remove it leaves an idle device.
+        // A failure only leaves an unused device behind.
         let _ = run("ip", &["link", "del", PROBE], "").await;
         return finding;
     }

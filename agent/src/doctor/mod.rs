@@ -1,5 +1,4 @@
-//! `muster-agent doctor`: says whether this host can run members, one line per check, with the remedy. Changes nothing
-//! that stays.
+//! `muster-agent doctor`: checks whether this host can run members, and suggests fixes. It makes no lasting change.
 
 mod care;
 mod encryption;
@@ -35,7 +34,7 @@ pub enum Format {
     Json,
 }
 
-/// What is to be checked.
+/// Options of `muster-agent doctor`.
 #[derive(Debug, Clone, Args)]
 pub struct DoctorArgs {
     /// Output format.
@@ -74,7 +73,7 @@ impl DoctorArgs {
     }
 }
 
-/// Checks, prints, and says whether nothing failed. The disk that is looked at is that of `state`, the agent's state directory.
+/// Runs the checks and prints the findings. Returns true if none failed. Disk checks use the state directory `state`.
 ///
 /// # Errors
 /// The output cannot be written.

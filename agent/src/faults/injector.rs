@@ -17,13 +17,13 @@ use crate::probes::action::NotDone;
 use crate::shared::{Shared, pause};
 use crate::state::faults::{ActiveFault, FaultKind, LASTS_MAX};
 
-/// Between two looks; a fault outlasts its time by at most this much.
+/// Interval of the expiry check, and so the longest time by which a fault can overrun.
 const LOOK: Duration = Duration::from_millis(500);
 
 /// Freezes a member's container.
 ///
 /// # Errors
-/// It does not run, or cannot be frozen; then it is not.
+/// The container is not running or cannot be frozen.
 pub async fn freeze(
     shared: &Shared,
     task: TaskId,
@@ -35,10 +35,10 @@ pub async fn freeze(
     begin(shared, lasts, FaultKind::Frozen { switch }).await
 }
 
-/// Kills and cuts off every member of this host.
+/// Kills all members of this host and blocks their networks, for the `kill-host` drill.
 ///
 /// # Errors
-/// It could not be done as a whole; then it is undone.
+/// The fault could not be applied completely, and is reverted.
 pub async fn darken(shared: &Shared, lasts: Millis) -> Result<String, NotDone> {
     begin(shared, lasts, FaultKind::Dark).await
 }
@@ -87,7 +87,7 @@ async fn first_process(shared: &Shared, member: MemberId) -> Result<u32, NotDone
     shared.runtime.first_process(&container).await.map_err(|error| NotDone::Failed(error.to_string()))
 }
 
-// Safety of this order: what is on disk is undone by the next agent too, so it is there before anything is done.
+// The fault is saved before it is applied, so that a restarted agent can revert it.
 async fn begin(shared: &Shared, lasts: Millis, what: FaultKind) -> Result<String, NotDone> {
     let since = shared.clock.now();
     let fault = ActiveFault { since, until: since.after(Millis(lasts.0.min(LASTS_MAX.0))), what };
@@ -102,7 +102,7 @@ async fn begin(shared: &Shared, lasts: Millis, what: FaultKind) -> Result<String
     match done {
         Ok(()) => Ok("done".to_owned()),
         Err(error) => {
-            // Undone at the next look, which is at once.
+            // Expire the fault, so that the next check reverts it.
             let mut state = shared.state();
             for other in state.host.ledger.faults.iter_mut().filter(|other| **other == fault) {
                 other.until = since;
@@ -146,10 +146,10 @@ async fn kill_all(shared: &Shared) -> Result<(), String> {
     results.into_iter().find_map(Result::err).map_or(Ok(()), |error| Err(error.to_string()))
 }
 
-/// Undoes faults when their time is over, until the group is cancelled.
+/// Reverts expired faults until the group is cancelled.
 ///
 /// # Errors
-/// Never: what cannot be undone is tried again.
+/// Never: failures are retried.
 pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible> {
     let token = group.token();
     token.run_until_cancelled(again(&shared)).await;
@@ -160,7 +160,7 @@ pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible
     Ok(())
 }
 
-/// What an earlier agent began goes on: the kernel may have been restarted since, or the rules flushed.
+/// Reapplies the isolation of an unexpired fault at startup, because a reboot or a flush may have removed its rules.
 async fn again(shared: &Shared) {
     let (plan, faults) = {
         let state = shared.state();

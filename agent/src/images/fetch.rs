@@ -1,4 +1,4 @@
-//! Fetches an archive part by part into a file, from where an earlier attempt stopped.
+//! Downloads an image archive in parts, resuming an earlier attempt.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,39 +15,39 @@ use tonic::{Code, Status};
 use crate::shared::side_channel;
 use crate::state::identity_dir::Link;
 
-/// Attempts at one part before it is left to the next offer.
+/// Attempts per part. After that, the download waits for the next offer.
 const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Why nothing was fetched.
+/// Why a download did not complete.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// It may go on with the next offer.
+    /// A temporary failure. The next offer resumes the download.
     #[error("interrupted: {0}")]
     Interrupted(String),
-    /// It will not.
+    /// A permanent failure.
     #[error("{0}")]
     Failed(String),
 }
 
-/// A connection for images.
+/// A coordinator connection for image transfers.
 pub struct Line {
     client: AgentsClient<Channel>,
 }
 
 impl Line {
-    /// To the coordinator that led last.
+    /// Connects to the last known leader.
     ///
     /// # Errors
-    /// It does not answer.
+    /// No coordinator responds.
     pub async fn open(link: &Link) -> Result<Self, Status> {
         Ok(Self { client: side_channel::open(link).await?.max_decoding_message_size(4 * IMAGE_PART) })
     }
 
-    /// Says how far this host is.
+    /// Reports this host's progress with an image.
     ///
     /// # Errors
-    /// Nobody took it.
+    /// The call failed or timed out.
     pub async fn say(&mut self, sha256: &str, state: PushState, text: &str) -> Result<(), Status> {
         let request = ImageStateRequest {
             sha256: sha256.to_owned(),
@@ -57,7 +57,7 @@ impl Line {
         rpc::within(rpc::CALL, self.client.image_state(request)).await.map(drop)
     }
 
-    /// Fetches what is missing of an archive; its file is then whole and has the right digest.
+    /// Downloads the rest of an archive, verifies its digest and returns its path.
     ///
     /// # Errors
     /// See [`FetchError`].

@@ -12,10 +12,10 @@ const fn stored_size(store: &ImageStore, archive: u64) -> u64 {
     if store.keeps_layers { archive.saturating_mul(3) } else { archive }
 }
 
-/// Whether `spool` has room for the rest of an archive, and the engine's directory for what is in it.
+/// Checks that `spool` has space for the rest of an archive, and Docker's store for its content.
 ///
 /// # Errors
-/// One sentence: it has not, or a disk cannot be looked at.
+/// Space is insufficient or cannot be determined.
 pub fn room(spool: &Path, store: &ImageStore, left: u64, size: u64) -> Result<(), String> {
     let (engine, size) = (store.directory.as_path(), stored_size(store, size));
     let device = |path: &Path| std::fs::metadata(path).map(|meta| meta.dev());
@@ -24,7 +24,7 @@ pub fn room(spool: &Path, store: &ImageStore, left: u64, size: u64) -> Result<()
         return on_disk(spool, left.saturating_add(size));
     }
     on_disk(spool, left)?;
-    // An engine whose directory cannot be seen from here says itself when it is full.
+    // If the directory is not visible to the agent, Docker itself reports a full disk.
     if engine.exists() { on_disk(engine, size) } else { Ok(()) }
 }
 

@@ -28,27 +28,23 @@ use crate::shared::{Shared, pause};
 use crate::state::identity_dir::Link;
 use crate::storage::disk::{Disk, Fill};
 
-/// Between two looks at what is here.
+/// Interval between two inventories of the images.
 const PERIOD: Duration = Duration::from_secs(15);
-/// How long an operator is told what was removed.
+/// How long a removal is reported as a condition.
 const TOLD: Duration = Duration::from_secs(600);
-/// An engine that is silent for longer holds up no push. The coordinator waits two minutes for a word: then it
-/// takes the agent for an older one.
+/// A push fails once Docker has been unresponsive for this long. After two minutes without a status, the coordinator would
+/// assume an outdated agent instead.
 const ENGINE_SILENT: Millis = Millis::seconds(60);
 
-/// What it needs.
 pub struct ImageManager {
-    /// All that is known.
     pub shared: Arc<Shared>,
-    /// The way to the coordinators.
     pub link: Arc<Link>,
-    /// The engine.
     pub engine: Arc<dyn ImageEngine>,
     /// Its images by content.
     pub contents: Arc<Contents>,
     /// The agent's state directory.
     pub state: PathBuf,
-    /// An image that was not needed for so long goes; zero = none ever does.
+    /// Images unused for this long are removed. Zero disables removal.
     pub grace: Millis,
 }
 
@@ -92,7 +88,7 @@ pub async fn run(keeper: ImageManager, group: TaskGroup) -> Result<(), Infallibl
     Ok(())
 }
 
-/// More often where images go soon; where none ever goes there is no hurry.
+/// The inventory interval, which is shorter for a short grace period.
 fn period(grace: Millis) -> Duration {
     match grace.0 {
         0 => PERIOD,
@@ -105,7 +101,7 @@ impl ImageManager {
         self.contents.spool()
     }
 
-    /// Whatever comes of it, the coordinator asks again until it has heard the last word.
+    /// Handles an offer. The coordinator repeats it until it receives a final status.
     async fn answer(&self, offer: &ImageOffer, book: &mut ImageIndex) {
         let mut line = match Line::open(&self.link).await {
             Ok(line) => line,
@@ -125,7 +121,7 @@ impl ImageManager {
         }
     }
 
-    /// What the coordinator is told; absent = nothing yet.
+    /// The status to report, or `None` if the transfer will be retried.
     fn word(&self, got: Result<PushState, FetchError>) -> Option<(PushState, String)> {
         match got {
             Ok(state) => Some((state, String::new())),
@@ -238,7 +234,7 @@ impl ImageManager {
         }
     }
 
-    /// Notes what the plan needs: with each plan, so that no revision is missed.
+    /// Records the images that the plan needs. Called for each plan, so that no revision is missed.
     fn see(&self, book: &mut ImageIndex) -> Option<Arc<HostPlan>> {
         let plan = self.shared.state().host.ledger.plan.clone()?;
         let before = book.clone();
@@ -249,14 +245,14 @@ impl ImageManager {
         Some(plan)
     }
 
-    /// Notes what is here and needed, and takes away what is not; what went.
+    /// Updates the index and removes unused images. Returns the removed ones.
     async fn look(&self, book: &mut ImageIndex) -> Result<Vec<Idle>, EngineError> {
         self.spool().sweep(&[]);
         let disk = Disk::new(&self.engine.store().await?.directory);
         let images = self.engine.all().await?;
         let removed = self.collect(book, &images, || disk.fill().is_ok_and(Fill::is_under_pressure)).await?;
         let images = if removed.is_empty() { images } else { self.engine.all().await? };
-        // Others remove images, too: the book has room for so many names only.
+        // Forget images that were removed outside Muster, because the index has a size limit.
         let before = book.clone();
         book.sync(&images, self.shared.clock.now());
         if book.changed_since(&before) {
@@ -352,7 +348,7 @@ fn failed(error: EngineError) -> FetchError {
     }
 }
 
-/// Its own words seldom say that it is about a disk, or which.
+/// Adds the store's directory to a load error, because Docker's message rarely names the disk.
 fn not_loaded(error: EngineError, directory: &Path) -> FetchError {
     match failed(error) {
         FetchError::Failed(why) => {
@@ -362,7 +358,7 @@ fn not_loaded(error: EngineError, directory: &Path) -> FetchError {
     }
 }
 
-/// Every name is here, and stands for one of the images that are in the archive.
+/// Whether every offered name exists and refers to an image of the archive.
 fn has(images: &[EngineImage], offer: &ImageOffer) -> bool {
     let of = |name: &String| images.iter().find(|image| image.tags.contains(name));
     offer.names.iter().all(|name| of(name).is_some_and(|image| offer.ids.contains(&image.id)))

@@ -1,4 +1,4 @@
-//! What counts as having an image, and what is known before one goes.
+//! Tests of image offers and of the preconditions for removing an image.
 
 use std::future::ready;
 
@@ -35,7 +35,7 @@ fn a_host_has_an_image_only_if_each_name_stands_for_what_is_pushed() {
     assert!(!has(&here, &offer(&["app:1", "app:3"])));
 }
 
-/// An engine with two images. While it is asked for them the leader's first word comes: another host needs `app:1`.
+/// A store with two images. While they are listed, the leader first reports that another host needs `app:1`.
 struct Slow(Arc<Shared>);
 
 impl ImageEngine for Slow {
@@ -79,7 +79,7 @@ async fn keeper(dir: &Path) -> ImageManager {
 async fn after_a_restart_nothing_goes_that_another_host_needs() {
     let dir = tempfile::tempdir().unwrap();
     let keeper = keeper(dir.path()).await;
-    // As it was written before the restart, long ago.
+    // An index saved long before the restart.
     let mut book = ImageIndex::load(dir.path());
     book.pushed(&["app:1".to_owned(), "app:2".to_owned()], Timestamp(0));
     let removed = keeper.look(&mut book).await.unwrap();
@@ -139,7 +139,7 @@ fn a_removal_is_said_with_its_size() {
     assert!(said.text.ends_with("(5 MiB)"), "{}", said.text);
 }
 
-/// Its agent was taken for one of an older version, after two minutes.
+/// Otherwise the coordinator reports an outdated agent after two minutes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_engine_that_is_silent_for_long_is_named_as_the_reason() {
     let dir = tempfile::tempdir().unwrap();

@@ -26,9 +26,7 @@ const CHUNK_MAX: usize = 16 * 1024;
 /// The requests of one session.
 #[derive(Clone)]
 pub struct Queries {
-    /// The agent.
     pub shared: Arc<Shared>,
-    /// The way to the coordinators.
     pub link: Arc<Link>,
     /// The session's tasks.
     pub group: TaskGroup,

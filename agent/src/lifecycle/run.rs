@@ -33,28 +33,28 @@ use crate::storage::disk::Disk;
 use crate::storage::files::Files;
 use crate::telemetry;
 
-/// Longest time for all tasks to end.
+/// Timeout for all tasks to end at shutdown.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// Where things are.
+/// The options of `muster-agent run`.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The state directory.
     pub state: PathBuf,
-    /// Rendered files, on a memory file system.
+    /// The directory for rendered files, on a tmpfs.
     pub files: PathBuf,
     /// Docker's socket.
     pub docker: String,
-    /// Images that nothing has needed for so long are removed; zero = none.
+    /// Images unused for this long are removed. Zero disables removal.
     pub image_grace: Millis,
     /// The local address of the metrics and health endpoints.
     pub metrics_listen: ListenAddress,
 }
 
-/// Runs until SIGTERM. Members go on running.
+/// Runs the agent until SIGTERM. Members keep running afterwards.
 ///
 /// # Errors
-/// The host has not joined, its state cannot be read, or a vital part failed.
+/// The host has not joined, its state cannot be read, or an essential task failed.
 pub async fn run(settings: Settings) -> anyhow::Result<()> {
     let held = StateDir::open(&settings.state)?;
     let state = held.path();

@@ -1,4 +1,4 @@
-//! Our networks in the Docker Engine: made when missing, never changed under a member, removed when nobody uses them.
+//! Creates missing Docker networks and removes unused ones. A network is never changed while a container uses it.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,17 +17,17 @@ pub fn interface_exists(name: &str) -> bool {
     Path::new("/sys/class/net").join(name).exists()
 }
 
-/// What a pass looks at.
+/// The host's state at the start of a pass.
 pub struct Seen<'a> {
-    /// All networks of the engine.
+    /// All Docker networks.
     pub networks: &'a [EngineNetwork],
     /// All routes of the host.
     pub routes: &'a [Route],
-    /// Interfaces that are ours.
+    /// Muster's interfaces.
     pub ours: &'a BTreeSet<String>,
 }
 
-/// Makes what is missing. A network that differs is made anew only if no container is attached to it.
+/// Creates missing networks. One that differs from the plan is re-created only if no container is attached.
 pub async fn ensure<E: NetworkEngine>(
     engine: &E,
     platform: &str,
@@ -43,7 +43,7 @@ pub async fn ensure<E: NetworkEngine>(
         problems.extend(made.err());
     }
     for stale in leftovers(seen.networks, plans, platform) {
-        // The engine refuses while a container is attached; then it stays, and stays protected, until the next pass.
+        // Docker refuses while a container is attached. The network then keeps its firewall rules until a later pass.
         if engine.remove_network(&stale.id).await.is_ok() {
             tracing::info!(network = stale.name, "unused network removed");
         }
@@ -51,7 +51,7 @@ pub async fn ensure<E: NetworkEngine>(
     problems
 }
 
-/// Networks of ours that the plan does not have.
+/// The platform's networks that are not in the plan.
 pub fn leftovers<'a>(
     networks: &'a [EngineNetwork],
     plans: &[NetworkPlan],
@@ -115,7 +115,7 @@ async fn one<E: NetworkEngine>(
     Ok(())
 }
 
-/// What else on this host uses addresses of a network that is to be made.
+/// Describes a Docker network or route that overlaps the network to be created.
 fn conflict(plan: &NetworkPlan, wanted: &EngineNetwork, seen: &Seen<'_>) -> Option<String> {
     let remedy =
         "set another subnet for the network under `networks:` in the spec, or remove the conflicting network";

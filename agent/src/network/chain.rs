@@ -1,5 +1,5 @@
-//! Lets our traffic pass Docker's own chains: `MUSTER-FWD`, asked first in `DOCKER-USER`. Accepts only; every drop is
-//! in `filter.rs`. Rules of the operator in `DOCKER-USER` are left as they are.
+//! Lets Muster's traffic pass Docker's iptables chains through `MUSTER-FWD`, the first jump in `DOCKER-USER`. It only
+//! accepts; all drops are in `filter.rs`. The operator's rules in `DOCKER-USER` are preserved.
 
 use std::fmt::Write;
 
@@ -51,7 +51,7 @@ async fn repair(segments: &[Segment], input: &[String]) -> Result<(), CommandErr
     Ok(())
 }
 
-/// Input of `iptables-restore --noflush`, or nothing if all is as it must be.
+/// The input for `iptables-restore --noflush`, or `None` if the rules are correct.
 fn changes(saved: &str, segments: &[Segment]) -> Option<String> {
     let wanted = rules(segments);
     let prefix = format!("-A {CHAIN} ");
@@ -83,14 +83,14 @@ fn changes(saved: &str, segments: &[Segment]) -> Option<String> {
         input.push_str("-I DOCKER-USER 1 -j MUSTER-FWD\n");
     }
     if !passes {
-        // What Docker itself inserts when it starts; without it nobody asks DOCKER-USER and FORWARD's policy drops.
+        // Docker inserts this jump at startup. Without it, DOCKER-USER is skipped and FORWARD's policy drops the traffic.
         input.push_str("-I FORWARD 1 -j DOCKER-USER\n");
     }
     input.push_str("COMMIT\n");
     Some(input)
 }
 
-/// In the words of `iptables-save`, so that they can be compared.
+/// The chain's rules as `iptables-save` prints them, so that they can be compared.
 fn rules(segments: &[Segment]) -> Vec<String> {
     let of = |segment: &Segment| {
         let (bridge, net) = (&segment.bridge, segment.subnet.trunc());

@@ -1,4 +1,4 @@
-//! Runs one external program with a deadline and a bounded output. Never through a shell.
+//! Runs an external command with a timeout and an output limit, without a shell.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -16,18 +16,15 @@ const OUTPUT_LEN_MAX: u64 = 8 << 20;
 /// Longest part of an error message that is kept, in characters.
 const MESSAGE_LEN_MAX: usize = 400;
 
-/// Why a program did not do its work.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     /// It is not installed, or could not be started.
     #[error("cannot run `{program}` ({source}); install it")]
     Start {
-        /// The program.
         program: String,
-        /// The reason.
         source: std::io::Error,
     },
-    /// It said no.
+    /// It exited with an error.
     #[error("`{command}` failed: {message}")]
     Failed {
         /// Program and arguments.
@@ -35,7 +32,7 @@ pub enum CommandError {
         /// What it wrote to standard error.
         message: String,
     },
-    /// It did not end in time and was killed.
+    /// It timed out and was killed.
     #[error("`{command}` timed out after {} s", DEADLINE.as_secs())]
     Deadline {
         /// Program and arguments.
@@ -59,7 +56,7 @@ pub async fn run(program: &str, args: &[&str], input: &str) -> Result<String, Co
     let work = async {
         let write = async {
             if let Some(mut stdin) = stdin {
-                // A program that ends without reading its input says why on standard error.
+                // A process that exits without reading its input reports the reason on standard error.
                 let _ = stdin.write_all(input.as_bytes()).await;
             }
         };

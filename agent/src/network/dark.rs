@@ -10,10 +10,10 @@ use muster_model::time::Millis;
 use super::command::{CommandError, run};
 use super::names;
 
-/// Nothing passes our networks or the mesh for this long.
+/// Drops all traffic of Muster's networks and of the mesh for the given time.
 ///
 /// # Errors
-/// nft failed; nothing is cut off.
+/// nft failed; nothing is dropped.
 pub async fn cut(plan: &HostNetwork, lasts: Millis) -> Result<(), CommandError> {
     run("nft", &["-f", "-"], &script(plan, lasts)).await.map(drop)
 }
@@ -38,15 +38,15 @@ pub async fn lose_packets(ends: Millis) -> Result<(), CommandError> {
 /// The packet loss of the `lossy-network` drill.
 pub const LOSS_PERCENT: u32 = 30;
 
-/// Everything passes again.
+/// Removes the drill's rules.
 ///
 /// # Errors
-/// nft failed; the entries expire by themselves.
+/// nft failed; the entries still expire.
 pub async fn lift() -> Result<(), CommandError> {
     run("nft", &["-f", "-"], CLEAR).await.map(drop)
 }
 
-/// Declared first, so that deleting it never fails.
+/// Deletes the table. It is declared first so that the deletion cannot fail.
 const CLEAR: &str = "table inet muster_drill\ndelete table inet muster_drill\n";
 
 fn script(plan: &HostNetwork, lasts: Millis) -> String {

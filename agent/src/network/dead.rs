@@ -1,25 +1,24 @@
-//! Refuses connections to members of hosts that are dark, and destroys those that are open. Who is dark is decided in
-//! `reset`.
+//! Rejects new connections to members of unreachable hosts, and closes open ones. `reset` selects the addresses.
 //!
-//! A table of its own, so that the filter's replacement as a whole leaves it alone. Entries expire by themselves.
+//! It uses a separate table, which survives a reload of the main ruleset. Its entries expire automatically.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use super::command::{CommandError, run};
 
-/// Longest time that an address is refused unless that is renewed, seconds.
+/// Lifetime of an entry that is not renewed, in seconds.
 const EXPIRES_S: u32 = 60;
 
-/// Refuses connections to these addresses from now on, and to no others.
+/// Replaces the set of rejected addresses.
 ///
 /// # Errors
-/// nft failed; what was refused before still is, and expires by itself.
+/// nft failed; the previous entries remain until they expire.
 pub async fn refuse(addresses: &BTreeSet<Ipv4Addr>) -> Result<(), CommandError> {
     run("nft", &["-f", "-"], &script(addresses)).await.map(drop)
 }
 
-/// In front of everything: an open connection must be refused too.
+/// The rules precede the main ruleset, so that they also reject established connections.
 fn script(addresses: &BTreeSet<Ipv4Addr>) -> String {
     let mut script = "table inet muster_dead\ndelete table inet muster_dead\n".to_owned();
     if addresses.is_empty() {
@@ -41,7 +40,7 @@ fn script(addresses: &BTreeSet<Ipv4Addr>) -> String {
     script
 }
 
-/// Destroys open and half-open TCP connections to these addresses in the network of one process.
+/// Closes open and half-open TCP connections to these addresses in the network namespace of a process.
 ///
 /// # Errors
 /// The process is gone, or the kernel cannot destroy connections.

@@ -1,5 +1,5 @@
-//! Makes the mesh device and keeps it there: `muster-agent mesh-device`, a unit of its own, so that a restart of the
-//! agent cuts no traffic. It configures nothing; addresses, peers and keys are the agent's (`mesh.rs`).
+//! `muster-agent mesh-device`: creates and supervises the mesh device. It is a separate unit, so that an agent restart
+//! interrupts no traffic. The agent configures the addresses, peers and keys (`mesh.rs`).
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -17,26 +17,26 @@ use super::names::DEVICE;
 /// Userspace implementation, used where the kernel has none.
 const PROGRAM: &str = "gotatun";
 
-/// Where packages and the quickstart put it, beside `PATH`.
+/// Where packages and the quickstart install it. Searched after `PATH`.
 const LIBRARY: &str = "/usr/local/lib/muster";
 
-/// How often the device is looked for.
+/// Interval of the check that the device exists.
 const WATCH: Duration = Duration::from_millis(500);
-/// Pause after it could not be made.
+/// Delay after a failure to create it.
 const TRY_AGAIN: Duration = Duration::from_secs(10);
 
-/// Longest time from the start of the userspace program until the device is there.
+/// Timeout for the userspace process to create the device.
 const APPEARS: Duration = Duration::from_secs(5);
 
-/// Makes the device, and again whenever it goes away; returns at SIGTERM or SIGINT.
+/// Creates the device whenever it is missing, until SIGTERM or SIGINT.
 ///
-/// A device of the kernel stays when this process ends: restarting the unit cuts nothing. A device that is already
-/// there is only watched. `program` is a stated path of `gotatun`.
+/// A kernel device outlives this process, so restarting the unit interrupts nothing. An existing device is only monitored.
+/// `program` overrides the path of `gotatun`.
 ///
-/// Where neither the kernel nor userspace can make it, that is said and tried again: a host that is alone needs none.
+/// A failure to create the device is logged and retried, because a single host works without it.
 ///
 /// # Errors
-/// Signals cannot be heard.
+/// The signal handlers cannot be installed.
 pub async fn serve(program: Option<PathBuf>) -> anyhow::Result<()> {
     let mut term = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut int = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
@@ -63,7 +63,7 @@ pub async fn serve(program: Option<PathBuf>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The kernel's device, or a process that holds one.
+/// Creates a kernel device, or else starts and returns the userspace process.
 async fn make(program: Option<PathBuf>) -> anyhow::Result<Option<Child>> {
     let kernel = run("ip", &["link", "add", DEVICE, "type", "wireguard"], "").await;
     let Err(refused) = kernel else {
@@ -101,7 +101,7 @@ async fn make(program: Option<PathBuf>) -> anyhow::Result<Option<Child>> {
     Ok(Some(child))
 }
 
-/// A process whose device was deleted stays alive without it, so it is killed, never waited for.
+/// Kills the userspace process, which does not exit when its device is deleted.
 async fn stop(child: Option<Child>) {
     if let Some(mut child) = child
         && let Err(error) = child.kill().await
@@ -110,7 +110,7 @@ async fn stop(child: Option<Child>) {
     }
 }
 
-/// The userspace program in `PATH` or in our library directory.
+/// Finds `gotatun` in `PATH` or in Muster's library directory.
 #[must_use]
 pub fn find() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();

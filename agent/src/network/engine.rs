@@ -7,10 +7,10 @@ use super::names::{DEVICE, bridge};
 use crate::container::runtime::LABEL_PLATFORM;
 use crate::container::runtime::networks::{BRIDGE_NAME, EngineNetwork, engine_network};
 
-/// Prefix length of the part of a block from which the engine itself may choose addresses.
+/// Prefix length of the range from which Docker may assign addresses automatically.
 const TAIL_LEN: u8 = 30;
 
-/// How a network of the plan must look in the engine; an error is one sentence for the operator.
+/// The Docker network for a planned one. An error is a message for the operator.
 pub fn wanted(plan: &NetworkPlan, platform: &str) -> Result<EngineNetwork, String> {
     let Some(last) = plan.blocks.last() else {
         return Err(format!("network {} has no address block on this host", plan.name));
@@ -39,7 +39,7 @@ pub fn wanted(plan: &NetworkPlan, platform: &str) -> Result<EngineNetwork, Strin
     })
 }
 
-/// The last /30 of a block: a container that somebody starts by hand cannot take the address of a stopped member.
+/// The last /30 of a block. A manually started container is confined to it, and cannot take a stopped member's address.
 fn tail(block: Ipv4Net) -> Ipv4Net {
     Ipv4Net::new(block.broadcast(), TAIL_LEN.max(block.prefix_len())).map_or(block, |net| net.trunc())
 }

@@ -1,10 +1,8 @@
-//! The packet filter as text: who may open connections to which port of which member. Rendering only; loading it is
-//! `filter_load.rs`.
+//! Renders the firewall rules that decide who may connect to each member's ports. `filter_load.rs` loads them.
 //!
-//! A drop is final in netfilter, an accept is not: the drops stand here, before Docker's own chains are asked. Two
-//! tables say the same, because frames between two members on one bridge pass the first only where `br_netfilter`
-//! is loaded and switched on: `inet muster` (connections, with states) and `bridge muster` (frames, without states:
-//! a TCP segment that opens no connection needs no permission).
+//! In netfilter a drop is final but an accept is not, so the drops are here, ahead of Docker's chains. Two tables enforce
+//! the same policy: `inet muster` (stateful) and `bridge muster` (stateless: it passes TCP segments that open no
+//! connection). Frames between members on one bridge traverse the first only if `br_netfilter` is loaded and enabled.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -21,30 +19,27 @@ use super::{allow_lists, gateway_ports};
 /// One network on this host, as the filter sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Segment {
-    /// Its bridge.
     pub bridge: String,
-    /// The whole network.
+    /// The subnet across all hosts.
     pub subnet: Ipv4Net,
     /// Whether its members may open connections that leave our networks, the host's own ports included.
     pub egress: Egress,
 }
 
-/// Everything that the filter is made of.
+/// The inputs of the firewall rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ruleset {
     /// Addresses of the host itself, on devices that are not ours.
     pub own: Vec<Ipv4Net>,
     /// The mesh's subnet.
     pub mesh: Option<Ipv4Net>,
-    /// The networks.
     pub segments: Vec<Segment>,
-    /// The ports.
     pub rules: Vec<PortRule>,
     /// The public ports of gateways.
     pub gateways: Vec<GatewayPort>,
-    /// Addresses with which no member deals.
+    /// Fenced addresses: all traffic between them and members is blocked.
     pub shut_out: Vec<Ipv4Addr>,
-    /// Addresses in closed networks that may leave all the same.
+    /// Addresses in closed networks that are allowed egress.
     pub let_out: Vec<Ipv4Addr>,
 }
 
@@ -52,7 +47,7 @@ pub struct Ruleset {
 pub(super) type Port = (Ipv4Addr, &'static str, u16);
 
 impl Ruleset {
-    /// Nothing to protect.
+    /// Whether the host has neither a mesh nor a network.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.mesh.is_none() && self.segments.is_empty()
@@ -100,7 +95,7 @@ impl Ruleset {
         text
     }
 
-    /// The sources of each network that may leave.
+    /// The source ranges of each network that are allowed egress.
     fn outward(&self) -> impl Iterator<Item = (&Segment, Ipv4Net)> {
         self.segments.iter().flat_map(|segment| {
             let single = self.let_out.iter().filter(|address| segment.subnet.contains(*address));
@@ -163,18 +158,19 @@ fn set(text: &mut String, name: &str, kind: &str, elements: impl Iterator<Item =
 
 const AUDIENCE: &str = "type ipv4_addr . inet_proto . inet_service . ipv4_addr; flags interval";
 
-// Safety of this order: what is for the host itself passes `raw` first, whoever sends it, since its provider's network, and its
-// operator in it, may lie in a subnet of ours. What egress denies is dropped before `established` is accepted, so that a network
-// that is closed loses its open connections too; `ct direction original` leaves answers to published ports alone. Who is shut
-// out loses its open ones as well. Link-local addresses are a provider's: there it tells any caller this server's secrets, and some
-// have their name servers there.
+// The order of the rules matters. Chain `raw` passes traffic to the host itself from any source, because the provider's
+// network, and the operator in it, may overlap a Muster subnet.
+// Denied egress is dropped before `established` is accepted, so closing a network also ends its open connections; `ct
+// direction original` exempts replies from published ports. Fenced addresses lose their open connections too.
+// Link-local addresses belong to the provider. Its metadata service gives the server's secrets to any caller, but some
+// providers also run their DNS servers there.
 // The agent's own connections to a fenced address are reset too, so that its health checks select no proxy that members cannot
 // reach. Chain `output` passes resets, because those of chain `refused` leave through it.
 // The agent's metrics port (`AGENT_METRICS_PORT`) is open only to its audience, also for members that may reach the host.
 // A connection to a virtual address was translated only if its member may use the target (`balancer/table.rs`).
 // A member's connection to a published port of its own host counts as egress, and is masqueraded so that the reply returns.
 // Only root may use `COPY_PORT`: its receivers trust the sender's mesh address.
-// Beside ranges the protocol is `ip protocol`: for `meta l4proto` nft 1.0.6 adds a swap of one byte, which Linux 7.3 refuses.
+// Lookups in interval sets use `ip protocol`: for `meta l4proto`, nft 1.0.6 adds a one-byte swap that Linux 7.3 rejects.
 const INET_CHAINS: &str = r#"	chain raw {
 		type filter hook prerouting priority -310; policy accept;
 		iifname @ours accept

@@ -1,11 +1,11 @@
-//! Loads the packet filter in one transaction when it is not what was loaded last, whoever changed it.
+//! Loads the firewall rules in one transaction when the plan has changed or the loaded rules were modified.
 
 use super::command::{CommandError, run};
 use super::filter::{BRIDGE_RESETS, Ruleset};
 use super::sysctl;
 use crate::decide::network_problem::Problem;
 
-/// What was loaded, and what the kernel said of it right afterwards.
+/// The rules that were last loaded, with the kernel's listing of them.
 #[derive(Debug, Default)]
 pub struct Filter {
     loaded: Option<Loaded>,
@@ -34,7 +34,7 @@ impl Loaded {
 }
 
 impl Filter {
-    /// Compares what is loaded with what must be, to the letter, and replaces both tables as a whole if need be.
+    /// Compares the loaded rules with the wanted ones, and replaces both tables on any difference.
     pub async fn ensure(&mut self, wanted: &Ruleset) -> Vec<Problem> {
         if wanted.is_empty() {
             self.loaded = None;
@@ -82,9 +82,9 @@ impl Filter {
         }
     }
 
-    /// Frames between members on one bridge must pass one of the two tables.
+    /// Returns a problem if neither table filters the frames between members on one bridge.
     pub async fn frames_unfiltered(&self) -> Option<Problem> {
-        // The setting holds for every bridge of the host: it is left alone where our own table does the work.
+        // The sysctl affects every bridge of the host, so it is not changed if the bridge table is in effect.
         if self.loaded.as_ref()?.frames {
             return None;
         }
@@ -103,7 +103,8 @@ fn failed(error: CommandError) -> Problem {
     Problem::everything("net-filter", format!("cannot load the firewall rules, so no member starts: {error}"))
 }
 
-/// Loads both tables, or only the first where the kernel has no filter for bridges or cannot tell ours from others. Says whether frames are filtered.
+/// Loads both tables, or only `inet` if the kernel cannot filter bridges or match them by name. Returns whether the bridge
+/// table was loaded.
 async fn load(wanted: &Ruleset) -> Result<bool, CommandError> {
     let (inet, bridge) = (replace("inet", &wanted.inet()), replace("bridge", &wanted.bridge()));
     let both = format!("{inet}{bridge}");
@@ -116,13 +117,13 @@ async fn load(wanted: &Ruleset) -> Result<bool, CommandError> {
             Err(error) => return Err(error),
         }
     }
-    // One from before would go on refusing what is allowed now. Many kernels know no such tables at all.
+    // A stale bridge table would block traffic that is now allowed. Its removal fails on kernels without that family.
     run("nft", &["-f", "-"], &replace("bridge", "")).await.ok();
     run("nft", &["-f", "-"], &inet).await?;
     Ok(false)
 }
 
-/// Declared first, so that deleting it never fails.
+/// A script that replaces a table. The table is declared first so that its deletion cannot fail.
 fn replace(family: &str, table: &str) -> String {
     format!("table {family} muster\ndelete table {family} muster\n{table}")
 }

@@ -1,16 +1,16 @@
-//! Answers for a member that is confirmed to have stopped: whoever still talks to its address is refused at once
-//! instead of waiting for a host that says nothing. Patroni's next leader asks the old one first, for two seconds.
+//! Rejects connections to a member that is confirmed to have stopped, so that clients fail without a timeout. Otherwise
+//! Patroni's failover candidate would wait two seconds for the old primary.
 //!
-//! A table of its own, so that the filter's replacement as a whole leaves it alone. Entries expire by themselves.
+//! It uses a separate table, which survives a reload of the main ruleset. Its entries expire automatically.
 
 use std::net::Ipv4Addr;
 
 use super::command::{CommandError, run};
 
-/// Longest time that an address is refused unless it is lifted before, seconds: long enough for an election.
+/// Lifetime of an entry in seconds, long enough for an election.
 const EXPIRES_S: u32 = 15;
 
-/// In front of everything: an open connection must be refused too.
+/// The rules precede the main ruleset, so that they also reject established connections.
 const TABLE: &str = "table inet muster_gone {
 	set gone { type ipv4_addr; flags timeout; }
 	chain forward { type filter hook forward priority -20; policy accept; }
@@ -39,7 +39,7 @@ pub async fn refuse(addresses: &[Ipv4Addr]) -> Result<(), CommandError> {
 /// Lets connections through again, before the member starts.
 ///
 /// # Errors
-/// nft failed; the entries expire by themselves.
+/// nft failed; the entries still expire.
 pub async fn lift(addresses: &[Ipv4Addr]) -> Result<(), CommandError> {
     update(addresses, true).await
 }

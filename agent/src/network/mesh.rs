@@ -1,7 +1,7 @@
 //! Configures the mesh device through `wg` and `ip`: reads what is there and changes only what differs.
 //!
 //! An unchanged peer is never written: `wg syncconf` would reset every session, `wg set` of one peer touches only it.
-//! The device itself is made elsewhere (`device.rs`), so that a restart of the agent cuts nothing.
+//! `device.rs` creates the device in a separate process, so that an agent restart interrupts no traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -17,10 +17,10 @@ use super::names::DEVICE;
 use crate::network::key;
 use crate::state::mesh_key;
 
-/// Seconds between keep-alives; below the usual 30 s of a NAT's memory.
+/// Seconds between keepalives, below the usual NAT timeout of 30 s.
 const KEEPALIVE_S: &str = "25";
 
-/// Age of the last handshake from which an endpoint learned by roaming is given up: three missed renewals and a retry.
+/// The handshake age at which an endpoint learned by roaming is abandoned: three missed renewals and a retry.
 const HANDSHAKE_DEAD: Duration = Duration::from_secs(275);
 
 /// What was last written to the device, to tell a moved peer from one that roamed.
@@ -73,7 +73,7 @@ async fn read_key(file: &Path) -> Result<Secret<String>, CommandError> {
     }
 }
 
-/// Takes all peers off the device, if there is one.
+/// Removes all peers from the device, if it exists.
 pub async fn clear(written: &mut Endpoints) -> Result<(), CommandError> {
     let Ok(device) = Device::read().await else { return Ok(()) };
     for change in device.changes(&[], written, now()) {
@@ -111,7 +111,7 @@ struct Peer {
     preshared: bool,
     endpoint: Option<SocketAddr>,
     allowed: BTreeSet<String>,
-    /// Since 1970; zero = never.
+    /// Unix time of the last handshake; zero if there was none.
     handshake: Duration,
     keepalive: String,
 }
@@ -186,7 +186,7 @@ impl Device {
 }
 
 impl Peer {
-    /// Whether the endpoint must be written: it differs, and it is not one learned from a peer that answers.
+    /// Whether the endpoint must be set. A different one is kept if a live peer roamed to it and the plan has not changed.
     fn endpoint_is_wrong(&self, wanted: &MeshPeer, moved: bool, now: Duration) -> bool {
         let alive = now.saturating_sub(self.handshake) < HANDSHAKE_DEAD;
         self.endpoint != Some(wanted.endpoint) && (moved || !alive)

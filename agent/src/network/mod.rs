@@ -1,7 +1,7 @@
-//! The private network of one host: brings the host to what the plan says, changing only what differs. Touches nothing
-//! that is not ours, and says what it cannot do instead of skipping it.
+//! Reconciles the host's private network with the plan. It changes only Muster's own resources, and reports what it cannot
+//! apply.
 //!
-//! | what | where it is decided |
+//! | Topic | Files |
 //! |---|---|
 //! | who may reach which port | `filter.rs` and `allow_lists.rs` (text), `filter_load.rs` |
 //! | virtual addresses of services | `balancer/` |
@@ -10,8 +10,8 @@
 //! | published ports while Docker's rules are missing | `published.rs` |
 //! | fencing of apps with a standby | `leases.rs` |
 //! | Docker networks | `engine.rs`, `bridges.rs` |
-//! | a drill's darkness | `dark.rs` |
-//! | refusals towards dark hosts | `dead.rs` |
+//! | network faults of drills | `drill.rs` |
+//! | rejecting connections to unreachable hosts | `dead.rs` |
 //! | mesh device, peers, routes | `device.rs`, `mesh.rs`, `routes.rs` |
 //! | notifications of changes | `watch.rs` |
 //! | kernel settings, Docker's own chains | `sysctl.rs`, `chain.rs`, `raw.rs` |
@@ -78,7 +78,7 @@ pub struct Network<E> {
     key_file: PathBuf,
     filter: Filter,
     endpoints: mesh::Endpoints,
-    /// Networks of ours that are still there and not in the plan: nobody may reach anything in them.
+    /// Networks that still exist but have left the plan. The firewall blocks all access to them.
     leftovers: Vec<Segment>,
     /// The host's routes at the last pass.
     routes: Option<Vec<Route>>,
@@ -111,16 +111,16 @@ impl<E: NetworkEngine> Network<E> {
     /// Brings the host to `plan` and returns what is wrong afterwards. To be called before members are started, when
     /// the plan's network changes, and after [`Self::drift`]: what somebody flushed, edited or removed is restored.
     ///
-    /// An empty plan takes everything of ours away; a network that containers still use stays, closed. `let_out` are addresses in
-    /// closed networks that may leave all the same.
-    // Safety of this order: the filter comes first, so that no bridge is ever there without it.
+    /// An empty plan removes everything, except that a network in use remains, blocked. `let_out` lists the addresses in
+    /// closed networks that are allowed egress.
+    // The firewall rules are loaded first, so that no bridge ever exists without them.
     pub async fn ensure(&mut self, plan: &HostNetwork, let_out: &[Ipv4Addr]) -> Vec<Problem> {
         self.routing.reset_routing();
         self.nftables.reset_nftables();
         let mut problems = Vec::new();
         let routes = match routes::read().await {
             Ok(routes) => routes,
-            // A filter made without them could cut this host off: the one that is loaded stays.
+            // Rules built without the routes could make this host unreachable, so the loaded ones are kept.
             Err(error) => {
                 let text = format!("cannot read the host's routes, so no member starts: {error}");
                 return vec![Problem::everything("net-routes", text)];
@@ -139,7 +139,7 @@ impl<E: NetworkEngine> Network<E> {
         let segments = self.segments(plan);
         let ours = interfaces(&segments);
         let ruleset = ruleset(plan, let_out, segments, &routes, &ours);
-        // Without the engine's word that no network is left, an empty plan must not open what may still be in use.
+        // An empty plan removes the rules only after Docker has confirmed that no network remains.
         if networks.is_some() || !ruleset.is_empty() {
             problems.extend(self.filter.ensure(&ruleset).await);
         }
@@ -153,7 +153,7 @@ impl<E: NetworkEngine> Network<E> {
         if !bridges.is_empty() {
             problems.extend(sysctl::ensure(&bridges));
         }
-        // Neither needs the other, and members wait for both.
+        // These are independent and members wait for both, so they run concurrently.
         let mesh = self.ensure_mesh(plan, &ready, &routes, &ours);
         let input = scrape_port::wanted(plan);
         let chains =
@@ -248,8 +248,8 @@ fn interfaces(segments: &[Segment]) -> BTreeSet<String> {
     segments.iter().map(|segment| segment.bridge.clone()).chain([DEVICE.to_owned()]).collect()
 }
 
-/// A subnet that leads elsewhere and that we do not use yet is left out: what comes from there is no business of ours, and
-/// the operator may be among it.
+/// Builds the ruleset. A subnet that overlaps a foreign route and is not in use yet is omitted: its traffic is not Muster's,
+/// and may include the operator's connection.
 fn ruleset(
     plan: &HostNetwork,
     let_out: &[Ipv4Addr],

@@ -1,4 +1,4 @@
-//! What our device, bridges and networks are called on a host. Names only; nothing is made here.
+//! The names of Muster's network interfaces.
 
 use muster_model::ids::Name;
 use sha2::{Digest, Sha256};
@@ -12,7 +12,7 @@ const INTERFACE_LEN_MAX: usize = 15;
 /// Bytes of a long network name that stay readable in the name of its bridge.
 const PREFIX_LEN: usize = 7;
 
-/// The bridge of a network: `mu-<network>`, shortened with a hash where the kernel would not take it.
+/// The bridge of a network: `mu-<network>`, shortened with a hash if it exceeds the kernel's limit.
 #[must_use]
 pub fn bridge(network: &Name) -> String {
     let plain = format!("mu-{network}");

@@ -16,7 +16,7 @@ const PROTOCOL: &str = "157";
 /// One line of `ip -j route`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Route {
-    /// Absent = to other hosts.
+    /// The route type; empty for unicast routes.
     #[serde(default, rename = "type")]
     kind: String,
     dst: String,
@@ -39,7 +39,7 @@ impl Route {
 pub async fn read() -> Result<Vec<Route>, CommandError> {
     let args = ["-j", "-4", "route", "show", "table", "all"];
     let listing = run("ip", &args, "").await?;
-    // One that is of no known form is none of ours, and hides no other.
+    // A row that cannot be parsed is not Muster's. It is skipped so that the others can be read.
     let rows: Result<Vec<serde_json::Value>, _> = serde_json::from_str(&listing);
     let known = |rows: Vec<_>| rows.into_iter().filter_map(|row| serde_json::from_value(row).ok()).collect();
     rows.map(known).map_err(|error| CommandError::Failed {
@@ -48,7 +48,7 @@ pub async fn read() -> Result<Vec<Route>, CommandError> {
     })
 }
 
-/// Our own routes, as `ip route del` wants them.
+/// Muster's routes, as arguments for `ip route del`.
 ///
 /// # Errors
 /// They cannot be read.
@@ -79,7 +79,7 @@ pub fn foreign_destinations(routes: &[Route], ours: &BTreeSet<String>) -> impl I
     foreign.filter_map(Route::destination)
 }
 
-/// Addresses of the host itself, but for those on devices of ours and for loopback.
+/// The host's addresses, except loopback and those on Muster's interfaces.
 #[must_use]
 pub fn own_addresses(routes: &[Route], ours: &BTreeSet<String>) -> Vec<Ipv4Net> {
     let own = routes.iter().filter(|route| route.kind == "local" && !ours.contains(&route.dev));

@@ -7,10 +7,10 @@ use crate::decide::network_problem::Problem;
 
 const BRIDGED: &str = "net/bridge/bridge-nf-call-iptables";
 
-/// Forwarding, and for each bridge: answer ARP for the blocks of other hosts, at once.
+/// Enables forwarding, and on each bridge proxy ARP for the blocks of other hosts.
 ///
-/// Without `proxy_delay` 0 the kernel waits up to 0.8 s before each answer, longer than many connect timeouts. It asks three times
-/// for a member that is not there before it says so: with `retrans_time_ms` 100 a client hears that after 0.4 s and not after 3.2.
+/// Unless `proxy_delay` is 0, the kernel delays each ARP reply by up to 0.8 s, longer than many connect timeouts. It also
+/// sends three requests before it reports a member as unreachable; `retrans_time_ms` 100 cuts that from 3.2 s to 0.4 s.
 pub fn ensure(bridges: &[String]) -> Vec<Problem> {
     let mut wanted = vec![("net/ipv4/ip_forward".to_owned(), "1")];
     for bridge in bridges {
@@ -33,11 +33,11 @@ pub async fn bridged_packets_are_filtered() -> bool {
     if set(BRIDGED, "1").is_ok() {
         return true;
     }
-    // The module may be there and not loaded; without it the file does not exist.
+    // The file exists only while the module is loaded.
     run("modprobe", &["br_netfilter"], "").await.is_ok() && set(BRIDGED, "1").is_ok()
 }
 
-/// In place: the kernel answers at once, and a thread for it would live until the next pass.
+/// Sets a value if it differs. The I/O is synchronous: it returns immediately, and a blocking thread would linger.
 pub(super) fn set(key: &str, value: &str) -> std::io::Result<()> {
     let path: PathBuf = Path::new("/proc/sys").join(key);
     if std::fs::read_to_string(&path)?.trim() == value {

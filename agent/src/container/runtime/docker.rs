@@ -1,4 +1,4 @@
-//! The Docker Engine, API 1.41 and up. The one file that calls it; it decides nothing.
+//! Implements the container runtime on the Docker Engine API, version 1.41 and later.
 //!
 //! bollard sends no version prefix whatever is negotiated, so fields may be missing: everything is read as optional.
 
@@ -50,18 +50,18 @@ use crate::container::profile::{LABEL_SLOT, LABEL_TASK};
 use crate::container::runtime::docker_body::{body, endpoint};
 use crate::container::status::{ContainerPhase, ContainerStatus, Setup};
 
-/// Oldest API that has all we ask for.
+/// Oldest supported API version.
 const API_MIN: (usize, usize) = (1, 41);
-/// For everything that only reads.
+/// Timeout of read-only calls.
 const READ: Duration = Duration::from_secs(5);
-/// For everything that changes something.
+/// Timeout of calls that change state.
 const CHANGE: Duration = Duration::from_secs(30);
 /// The longest `stop.timeout`.
 const STOP_MAX: Duration = Duration::from_secs(3_600);
-/// A program with a longer deadline is work that goes on without us. One with a shorter is a question: it is asked again and again, and
-/// one that hangs each time would fill its container with processes.
+/// The longest timeout at which an exec counts as a probe and is killed when it expires. Probes repeat, so hanging ones
+/// would fill the container with processes. An exec with a longer timeout is left running.
 const QUESTION: Duration = Duration::from_secs(60);
-/// Events that may change what we must do; health checks and execs would flood the stream.
+/// The events that can require action. Health checks and execs would flood the stream.
 const EVENTS: [&str; 13] = [
     "start",
     "die",
@@ -81,7 +81,7 @@ const EVENTS: [&str; 13] = [
 /// A connection to the Docker Engine at one socket.
 pub struct DockerEngine {
     pub(super) socket: String,
-    // Made at the first call and kept: without the socket file there is no client to make.
+    // Created on first use, because that fails while the socket file does not exist.
     client: tokio::sync::OnceCell<Docker>,
     pub(super) image_list: Recent<Vec<EngineImage>>,
     pub(super) image_store: Recent<ImageStore>,
@@ -90,7 +90,7 @@ pub struct DockerEngine {
 }
 
 impl DockerEngine {
-    /// The engine at `socket` (`unix:///path` or a path); connects when first asked something.
+    /// A client for `socket` (`unix:///path` or a path). It connects on first use.
     #[must_use]
     pub fn new(socket: &str) -> Arc<Self> {
         let socket = socket.strip_prefix("unix://").unwrap_or(socket).to_owned();
@@ -142,7 +142,7 @@ impl DockerEngine {
         }
     }
 
-    /// Ids of our containers: members', or those of one-shot tasks.
+    /// Ids of the platform's containers: one-shot containers if `tasks` is set, otherwise members.
     async fn ids(&self, platform: &str, tasks: bool) -> Result<Vec<String>, EngineError> {
         Ok(self.summaries(platform, tasks).await?.into_iter().filter_map(|container| container.id).collect())
     }
@@ -161,7 +161,7 @@ impl DockerEngine {
         Ok(ours.collect())
     }
 
-    /// The image reference as the engine understands it.
+    /// Resolves a `name@recipe` label to an image id. Other references are returned unchanged.
     async fn resolve(&self, image: &str) -> Result<String, EngineError> {
         if !image.contains('@') || image.contains("@sha256:") {
             return Ok(image.to_owned());
@@ -211,7 +211,7 @@ impl DockerEngine {
         let client = self.client().await?;
         within(CHANGE, client.start_container(id, None::<StartContainerOptions>)).await?;
         let ended = async {
-            // The end of the output is the end of the program.
+            // The log stream ends when the process exits.
             let output = first_bytes(self.logs(id, u32::MAX, true)).await?;
             loop {
                 if let Some(code) = exit_code(self.seen(id).await?)? {
@@ -224,7 +224,7 @@ impl DockerEngine {
         tokio::time::timeout(deadline, ended).await.map_err(|_| late())?
     }
 
-    /// `begun` is the engine's id of what runs, as soon as it has one.
+    /// Runs a command in the container. Sets `begun` as soon as the exec exists, so that the caller can kill it.
     async fn exec_inside(
         &self,
         id: &str,
@@ -401,7 +401,7 @@ impl ContainerRuntime for DockerEngine {
         Box::pin(async move {
             let mut container = container.clone();
             container.labels.insert(LABEL_TASK.to_owned(), task.to_string());
-            // One that an earlier task of this member left would have the same name.
+            // A container left by an earlier task of this member would have the same name.
             self.take_away(&container.name, true).await?;
             let id = self.make(&container).await?;
             let ended = self.run(&id, deadline).await;
@@ -416,7 +416,7 @@ impl ContainerRuntime for DockerEngine {
                 if self.seen(&id).await?.is_some_and(|seen| seen.running()) {
                     return Err(error);
                 }
-                // Stopped it does no harm, and must not keep the agent from everything else.
+                // A stopped container is harmless, and must not block reconciliation.
                 tracing::warn!(container = id, %error, "cannot remove a leftover task container");
             }
             Ok(())
@@ -504,7 +504,7 @@ const fn gone(error: &EngineError) -> bool {
     matches!(error, EngineError::Gone(_))
 }
 
-/// Of a container that runs to its end; absent while it does.
+/// The exit code of a one-shot container, or `None` until it has stopped.
 fn exit_code(seen: Option<ContainerStatus>) -> Result<Option<i64>, EngineError> {
     match seen.map(|seen| seen.state) {
         Some(ContainerPhase::Stopped { code }) => Ok(Some(code)),
@@ -513,7 +513,7 @@ fn exit_code(seen: Option<ContainerStatus>) -> Result<Option<i64>, EngineError> 
     }
 }
 
-/// What a task did counts although its container stays: that is stopped, and the next task takes it away.
+/// The result of a task. A finished task counts even if its container cannot be removed; the next task removes it.
 fn outcome(
     ended: Result<Exited, EngineError>,
     removed: Result<(), EngineError>,
@@ -523,13 +523,13 @@ fn outcome(
             tracing::warn!(%error, "cannot remove the task container");
             Ok(exited)
         }
-        // It may run on.
+        // The container may still be running.
         (Err(_), Err(error)) => Err(error),
         (ended, Ok(())) => ended,
     }
 }
 
-/// The first bytes of an output; the rest is read and dropped, so that the program is not held up.
+/// Collects the start of the output. The rest is read and discarded so that the process does not block.
 async fn first_bytes(mut output: BoxStream<'_, Result<Bytes, EngineError>>) -> Result<Vec<u8>, EngineError> {
     let mut kept = Vec::new();
     while let Some(part) = output.next().await {
@@ -544,7 +544,7 @@ fn filter<const N: usize>(key: &str, values: [String; N]) -> HashMap<String, Vec
     HashMap::from([(key.to_owned(), values.to_vec())])
 }
 
-/// Absent = its labels are not ours after all: it is left alone.
+/// `None` if the container lacks a member's labels. Such a container is ignored.
 fn read_container(container: ContainerInspectResponse) -> Option<ContainerStatus> {
     let labels = container.config?.labels?;
     let number = |key: &str| labels.get(key)?.parse::<u64>().ok();
@@ -568,7 +568,7 @@ fn read_container(container: ContainerInspectResponse) -> Option<ContainerStatus
             ContainerStateStatusEnum::EXITED | ContainerStateStatusEnum::DEAD => {
                 ContainerPhase::Stopped { code: state.exit_code.unwrap_or(-1) }
             }
-            // Paused, restarting, stopping: its processes are there.
+            // In all of these states the container still has processes.
             ContainerStateStatusEnum::RUNNING
             | ContainerStateStatusEnum::PAUSED
             | ContainerStateStatusEnum::RESTARTING

@@ -1,4 +1,4 @@
-//! The hardened profile in Docker's words: an allow-list. What is not set here cannot be asked for by a plan.
+//! Builds Docker's create request from the hardened profile. It is an allowlist: a plan can set only what appears here.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -20,7 +20,7 @@ use crate::container::open_files;
 use crate::container::profile::LABEL_TASK;
 use crate::container::user::can_switch;
 
-/// The request that makes the container of `image`, as resolved by the engine's list.
+/// The create request. `image` is the resolved reference.
 pub(super) fn body(container: &NewContainer, image: String) -> ContainerCreateBody {
     let first = container.addresses.first();
     let networking = first.map(|(network, address)| NetworkingConfig {
@@ -39,7 +39,7 @@ pub(super) fn body(container: &NewContainer, image: String) -> ContainerCreateBo
         hostname: Some(container.hostname.clone()),
         labels: Some(container.labels.clone().into_iter().collect()),
         stop_signal: Some(container.stop.signal.clone()),
-        // Docker's own patience, when it is stopped itself or the host goes down: 10 s would kill a database.
+        // Docker uses this when the daemon or the host shuts down. Its default of 10 s would kill a database.
         stop_timeout: i64::try_from(container.stop.timeout_ms.div_ceil(1_000)).ok(),
         exposed_ports: (!exposed.is_empty()).then_some(exposed),
         host_config: Some(host_config(container, first.map(|(network, _)| network))),
@@ -62,7 +62,7 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
     let of_host = container.deviations.host_mounts.iter().map(host_mount);
     HostConfig {
         memory: bytes(limits.memory_bytes),
-        // The same as memory: no swap on top.
+        // Equal to the memory limit, which disables swap.
         memory_swap: bytes(limits.memory_bytes),
         nano_cpus: Some(i64::from(limits.cpu_millis) * 1_000_000),
         cpu_shares: container.cpu_shares,
@@ -80,7 +80,7 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
         network_mode: Some(network.map_or_else(|| "none".to_owned(), engine_network)),
         dns: container.asks_agent.then(resolvers).flatten(),
         port_bindings: Some(published(container)),
-        // The agent alone restarts.
+        // Only the agent restarts containers.
         restart_policy: Some(RestartPolicy {
             name: Some(RestartPolicyNameEnum::NO),
             maximum_retry_count: None,
@@ -104,7 +104,7 @@ fn log_config(container: &NewContainer) -> HostConfigLogConfig {
 fn ulimits(container: &NewContainer) -> Vec<ResourcesUlimits> {
     let mut limits = container.deviations.ulimits.clone();
     limits.entry("nofile".to_owned()).or_insert_with(open_files::limit);
-    // A core dump is a member's memory, passwords included, in its data directory.
+    // A core dump would write the member's memory, including passwords, to its data directory.
     limits.insert("core".to_owned(), Ulimit { soft: 0, hard: 0 });
     let limit = |(name, Ulimit { soft, hard })| ResourcesUlimits {
         name: Some(name),

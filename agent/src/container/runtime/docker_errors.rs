@@ -25,7 +25,7 @@ pub(super) async fn within<T>(
 
 pub(super) fn refused(error: Error) -> EngineError {
     match error {
-        // A missing image or network is a 404 too, and no reason to look again at the container.
+        // A missing image or network is also a 404, but does not mean that the container is gone.
         Error::DockerResponseServerError { status_code: 404 | 409, message }
             if [MISSING, LEAVING].iter().any(|words| message.contains(words)) =>
         {

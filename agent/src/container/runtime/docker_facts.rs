@@ -1,4 +1,4 @@
-//! What a Docker Engine says of itself, for the doctor. Reads only.
+//! Reads Docker's version and settings for `muster-agent doctor`.
 
 use std::time::Duration;
 
@@ -8,39 +8,36 @@ use ipnet::Ipv4Net;
 use super::docker_networks::DockerNetworks;
 use super::networks::{EngineNetwork, NetworkEngine};
 
-/// Longest time for all questions.
+/// Timeout for reading both.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// Pools from which an engine takes subnets when nothing else is configured.
+/// Docker's default address pools.
 const BUILT_IN_POOLS: [&str; 2] = ["172.16.0.0/12", "192.168.0.0/16"];
 
-/// Version, settings and networks of an engine.
+/// Docker's version, settings and networks.
 #[derive(Debug, Clone)]
 pub struct EngineFacts {
-    /// Version of the engine.
     pub version: String,
-    /// Newest API version that it speaks, for example `1.41`.
+    /// Newest supported API version, for example `1.41`.
     pub api: String,
-    /// Containers go on while it restarts.
+    /// Whether containers keep running while the daemon restarts.
     pub live_restore: bool,
-    /// `iptables`, `nftables` or empty where it does not say.
+    /// The firewall backend: `iptables`, `nftables`, or empty if not reported.
     pub firewall: String,
     /// Version of runc.
     pub runc: String,
-    /// Where its data is.
+    /// Docker's data directory.
     pub root: String,
-    /// It runs without root, in a user's name space.
     pub rootless: bool,
-    /// Where it takes subnets from by itself.
+    /// The pools from which Docker allocates subnets.
     pub pools: Vec<Ipv4Net>,
-    /// All its networks.
     pub networks: Vec<EngineNetwork>,
 }
 
-/// Asks the engine behind a unix socket.
+/// Queries the daemon at a Unix socket.
 ///
 /// # Errors
-/// One sentence: not reachable, too slow, or what it answered.
+/// Docker is unreachable, times out or returns an error.
 pub async fn read(socket: &str) -> Result<EngineFacts, String> {
     let asked = async {
         let docker = Docker::connect_with_unix(socket, DEADLINE.as_secs(), bollard::API_DEFAULT_VERSION)?;

@@ -1,4 +1,4 @@
-//! Images of the Docker Engine: list, load, remove. Decides nothing.
+//! Lists, loads and removes Docker images.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,9 +22,9 @@ use crate::container::profile::LABEL_IMAGE;
 const UNPACK_FAILED: &str = "Error unpacking image";
 
 const READ: Duration = Duration::from_secs(10);
-/// For layers that are deleted on a slow disk.
+/// Timeout of a removal, which may delete layers on a slow disk.
 const REMOVE: Duration = Duration::from_secs(120);
-/// For an archive of any size that is allowed.
+/// Timeout of a load, sufficient for the largest allowed archive.
 const LOAD: Duration = Duration::from_secs(1800);
 /// Bytes of the archive that are in memory at a time.
 const BUFFER: usize = 64 * 1024;
@@ -134,7 +134,7 @@ fn load_failure(message: BuildInfo) -> Option<String> {
     message.error_detail.and_then(|detail| detail.message).or_else(|| Some(unpacking?.trim().to_owned()))
 }
 
-/// The engine begins its answer only when it has loaded all of an archive.
+/// A client with the load timeout: Docker responds only after it has loaded the entire archive.
 fn patient(client: &Docker) -> Docker {
     client.clone().with_timeout(LOAD)
 }
@@ -152,7 +152,7 @@ fn read(image: ImageSummary) -> EngineImage {
     digests.dedup();
     EngineImage {
         id: image.id,
-        // What was pulled by its digest has no tag, and a plan means it by that.
+        // An image pulled by digest has no tag, and plans refer to it by the digest.
         tags: if tags.is_empty() { digests.clone() } else { tags },
         digests,
         label: image.labels.get(LABEL_IMAGE).filter(|label| !label.is_empty()).cloned(),

@@ -1,4 +1,4 @@
-//! Everything in a Docker Engine that carries our label, for the end of a host's life.
+//! Finds and removes the containers and networks with Muster's label, for `muster-agent uninstall`.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,23 +11,22 @@ use super::docker_networks::DockerNetworks;
 use super::networks::{EngineNetwork, NetworkEngine};
 use super::{EngineError, LABEL_PLATFORM};
 
-/// Longest time for one call: a container that is killed may have much to write.
+/// Timeout of one call. A killed container may have much data to flush.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// An engine with what is ours in it.
+/// Muster's containers and networks on this host.
 pub struct Leftovers {
     docker: Docker,
     /// Id and name of every container, one-shot ones too.
     pub containers: Vec<(String, String)>,
-    /// Networks.
     pub networks: Vec<EngineNetwork>,
 }
 
 impl Leftovers {
-    /// Looks, and changes nothing.
+    /// Lists them without changing anything.
     ///
     /// # Errors
-    /// One sentence: the engine does not answer, or what it said.
+    /// Docker does not respond, or returns an error.
     pub async fn find(socket: &str) -> Result<Self, EngineError> {
         let socket = socket.strip_prefix("unix://").unwrap_or(socket);
         let docker = Docker::connect_with_unix(socket, DEADLINE.as_secs(), bollard::API_DEFAULT_VERSION);
@@ -46,10 +45,10 @@ impl Leftovers {
         Ok(Self { docker, containers, networks })
     }
 
-    /// Kills and removes a container, with the volumes that the engine made for it.
+    /// Kills and removes a container, with its anonymous volumes.
     ///
     /// # Errors
-    /// What the engine said.
+    /// Docker does not respond, or returns an error.
     pub async fn remove_container(&self, id: &str) -> Result<(), EngineError> {
         let options = RemoveContainerOptions { force: true, v: true, ..Default::default() };
         within(DEADLINE, self.docker.remove_container(id, Some(options))).await
@@ -58,7 +57,7 @@ impl Leftovers {
     /// Removes a network.
     ///
     /// # Errors
-    /// What the engine said, for example that somebody else uses it.
+    /// Docker does not respond or refuses, for example because the network is in use.
     pub async fn remove_network(&self, id: &str) -> Result<(), EngineError> {
         within(DEADLINE, self.docker.remove_network(id)).await
     }

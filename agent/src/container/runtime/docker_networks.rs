@@ -1,4 +1,4 @@
-//! Networks of the Docker Engine over its API. Translates and waits no longer than its deadline; decides nothing.
+//! Lists, creates and removes Docker networks.
 
 use std::time::Duration;
 
@@ -9,20 +9,17 @@ use super::EngineError;
 use super::docker_errors::within;
 use super::networks::{EngineNetwork, NetworkEngine};
 
-/// Longest time for a list. The packet filter waits for it, and has to be back within 10 s of a flush, also where the engine
-/// hangs.
+/// Timeout of a listing. The firewall rules wait for it, and must be restored within 10 s of a flush even if Docker hangs.
 const LIST: Duration = Duration::from_secs(4);
-/// Longest time for a change.
+/// Timeout of a creation or removal.
 const CHANGE: Duration = Duration::from_secs(20);
 
-/// The engine's networks.
 #[derive(Debug, Clone)]
 pub struct DockerNetworks {
     docker: Docker,
 }
 
 impl DockerNetworks {
-    /// Over a client that exists.
     #[must_use]
     pub const fn new(docker: Docker) -> Self {
         Self { docker }

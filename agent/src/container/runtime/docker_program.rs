@@ -1,4 +1,4 @@
-//! A program inside a container, with its input and output as they come.
+//! Runs a command in a container and streams its input and output.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use tokio::time::{Instant, sleep};
 use super::docker_errors::{refused, within};
 use super::{EngineError, Input, Output, Program, Size};
 
-/// For each question about it.
+/// Timeout of each Docker call.
 const ASK: Duration = Duration::from_secs(5);
 
-/// Runs it to its end, or until its operator is gone; its exit code.
+/// Runs the command until it exits or the client disconnects. Returns its exit code.
 pub async fn converse(
     client: &Docker,
     container: &str,
@@ -56,7 +56,7 @@ pub async fn converse(
         }
         Ok::<_, EngineError>(false)
     };
-    // A program that no longer reads is no mistake: its end says how it went.
+    // Write errors are ignored: a process may stop reading, and its exit code gives the result.
     let talk = async {
         while let Some(word) = input.next().await {
             match word {
@@ -69,7 +69,7 @@ pub async fn converse(
     let gone = tokio::select! {
         gone = listen => gone?,
         () = talk => true,
-        // `talk` may be held up by a program that does not read.
+        // `talk` may be blocked by a process that does not read.
         () = output.closed() => true,
     };
     if gone {
@@ -79,7 +79,7 @@ pub async fn converse(
     code(client, &exec).await
 }
 
-/// The engine knows it a moment after the last output.
+/// Polls for the exit code, which Docker records shortly after the last output.
 async fn code(client: &Docker, exec: &str) -> Result<i64, EngineError> {
     let begin = Instant::now();
     loop {
@@ -96,7 +96,7 @@ async fn code(client: &Docker, exec: &str) -> Result<i64, EngineError> {
     }
 }
 
-/// A wrong size only looks wrong.
+/// Resizes the terminal. A failure affects only the display, so it is only logged.
 async fn resize(client: &Docker, exec: &str, size: Size) {
     let options = ResizeExecOptions { height: size.rows, width: size.columns };
     if let Err(error) = within(ASK, client.resize_exec(exec, options)).await {
@@ -104,12 +104,12 @@ async fn resize(client: &Docker, exec: &str, size: Size) {
     }
 }
 
-/// Kills a program and what it has started: the engine makes it the first of a group.
+/// Kills the process and its children. Docker makes it the leader of a process group.
 pub async fn kill(client: &Docker, exec: &str) -> Result<(), EngineError> {
     end(client, exec, |pid| kill_process_group(pid, Signal::KILL)).await
 }
 
-/// Signals it: the engine itself would let it run on. Its process may only be starting: the engine answers before.
+/// Signals the process, which Docker would leave running. Waits for its pid, because Docker responds before it has started.
 async fn end(
     client: &Docker,
     exec: &str,
@@ -122,7 +122,7 @@ async fn end(
         let pid = pid.filter(|pid| !pid.is_init());
         match pid {
             Some(pid) if seen.running == Some(true) => {
-                // It may have ended in this moment.
+                // The process may have just exited.
                 let _ = signal(pid);
                 return Ok(());
             }

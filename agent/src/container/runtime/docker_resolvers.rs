@@ -1,4 +1,4 @@
-//! The name servers of a container that has names: the agent, then those that Docker would have given it.
+//! Selects the DNS servers of a container that uses the agent's DNS: the agent first, then Docker's defaults.
 
 use std::net::IpAddr;
 
@@ -6,7 +6,7 @@ use crate::container::dns::ADDRESS;
 
 const SETTINGS: &str = "/etc/docker/daemon.json";
 
-/// As the host has them now. Absent = Docker is left to itself, and does not ask the agent.
+/// The servers for the host's current configuration. With `None`, Docker uses its defaults and does not query the agent.
 pub(super) fn resolvers() -> Option<Vec<String>> {
     let found = chosen(|path| std::fs::read_to_string(path).unwrap_or_default());
     if found.is_none() {
@@ -20,7 +20,8 @@ fn chosen(read: impl Fn(&str) -> String) -> Option<Vec<String>> {
     if servers.is_empty() {
         servers = muster_runtime::net::name_servers(read);
     }
-    // Named by us, a loopback address is the container's own; only by itself does Docker ask the host's.
+    // An explicit loopback address refers to the container. Docker queries the host's loopback only with its default
+    // settings.
     let usable = servers.iter().any(IpAddr::is_ipv4) && !servers.iter().any(IpAddr::is_loopback);
     let others = servers.iter().filter(|server| server.is_ipv4()).map(IpAddr::to_string);
     usable.then(|| std::iter::once(ADDRESS.ip().to_string()).chain(others).collect())

@@ -23,7 +23,6 @@ use crate::container::profile::{
 };
 use crate::container::status::{ContainerPhase, ContainerStatus, Setup};
 
-/// The engine.
 #[derive(Default)]
 pub struct Fake {
     state: Mutex<State>,
@@ -42,7 +41,7 @@ struct State {
 }
 
 impl Fake {
-    /// With this image on the host.
+    /// A runtime that has this image.
     #[must_use]
     pub fn with_image(image: &str) -> Self {
         let fake = Self::default();
@@ -59,7 +58,7 @@ impl Fake {
         self.state().fail_at = Some(nth);
     }
 
-    /// No call is answered.
+    /// While frozen, the runtime responds to no call.
     pub fn freeze(&self, frozen: bool) {
         self.state().frozen = frozen;
     }
@@ -75,7 +74,7 @@ impl Fake {
         self.state().logs.entry(id.to_owned()).or_default().push(entry);
     }
 
-    /// The first process ends.
+    /// Makes the container's main process exit.
     ///
     /// # Panics
     /// There is no such container.
@@ -84,13 +83,13 @@ impl Fake {
             ContainerPhase::Stopped { code };
     }
 
-    /// Changing calls so far.
+    /// The state-changing calls so far.
     #[must_use]
     pub fn calls(&self) -> Vec<String> {
         self.state().calls.clone()
     }
 
-    /// Containers and what they do.
+    /// All containers by id.
     #[must_use]
     pub fn containers(&self) -> BTreeMap<String, (NewContainer, ContainerPhase)> {
         self.state().containers.clone()

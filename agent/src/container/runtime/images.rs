@@ -1,50 +1,45 @@
-//! What the care for images needs of a container engine.
+//! The interface to Docker's image store.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::container::runtime::Call;
 
-/// An image as the engine has it.
+/// An image as Docker lists it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EngineImage {
-    /// The engine's id.
     pub id: String,
-    /// `name:tag`, each.
+    /// References of the form `name:tag`.
     pub tags: Vec<String>,
     /// `name@sha256:...` under which registries serve it.
     pub digests: Vec<String>,
-    /// `name@recipe` of our label, if it has one.
+    /// The `muster.image` label, `name@recipe`.
     pub label: Option<String>,
-    /// Size in bytes.
     pub bytes: u64,
 }
 
 impl EngineImage {
-    /// All names by which a plan may mean it.
+    /// All names by which a plan may refer to the image.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.tags.iter().chain(&self.label)
     }
 }
 
-/// The container engine of this host.
+/// Operations on this host's images.
 pub trait ImageEngine: Send + Sync {
-    /// All images.
     fn all(&self) -> Call<'_, Vec<EngineImage>>;
-    /// Ids of images that a container is made of, whoever made it, and whether it runs or not.
+    /// Ids of the images of all containers, including stopped and foreign ones.
     fn in_use(&self) -> Call<'_, BTreeSet<String>>;
-    /// Takes an archive in.
+    /// Loads an image archive.
     fn load<'a>(&'a self, archive: &'a Path) -> Call<'a, ()>;
-    /// Takes a name away, and the image with its last one; refused while a container is made of it.
+    /// Removes a reference, and the image with its last one. Docker refuses while a container uses the image.
     fn take_away<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
-    /// Where it keeps images.
     fn store(&self) -> Call<'_, ImageStore>;
 }
 
 /// Where an engine keeps images.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImageStore {
-    /// The directory.
     pub directory: PathBuf,
     /// It is the containerd image store, which keeps an archive's layers as well as the unpacked files.
     pub keeps_layers: bool,

@@ -1,4 +1,4 @@
-//! What the agent needs of a container engine. Docker is named in `docker` only.
+//! The agent's interface to the container runtime. The `docker*` modules implement it.
 
 pub mod docker;
 mod docker_archive;
@@ -41,60 +41,52 @@ use tokio::sync::mpsc;
 pub use self::docker_logs::{LogEntry, LogRange};
 use crate::container::status::ContainerStatus;
 
-/// Label with the platform's id: the only thing that makes a container ours.
+/// The label with the platform's id. It alone decides whether the agent manages a container.
 pub const LABEL_PLATFORM: &str = "muster.platform";
 
-/// Why the engine did not do something.
+/// A failed call to the container runtime.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
-    /// No answer in time, or nobody listens: whether it was done is not known.
+    /// The call timed out or the connection failed. Its effect is unknown.
     #[error("Docker is not responding: {0}")]
     NotAnswering(String),
-    /// It answered no.
+    /// The runtime returned an error.
     #[error("{0}")]
     Refused(String),
-    /// What was named is not there, or on its way out.
+    /// The container does not exist, or is being removed.
     #[error("{0}")]
     Gone(String),
 }
 
-/// A call to the engine; every one has a deadline.
+/// A call to the runtime. Every call has a timeout.
 pub type Call<'a, T> = BoxFuture<'a, Result<T, EngineError>>;
 
-/// A container to be made: complete, nothing is left to defaults that matter.
+/// The complete definition of a container to create.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NewContainer {
-    /// Its name.
     pub name: String,
     /// `name:tag`, or `name@recipe` as the image's `muster.image` label says.
     pub image: String,
-    /// Program and arguments; empty = the image's own.
+    /// The command and its arguments. If empty, the image's default is used.
     pub command: Vec<String>,
-    /// Environment.
     pub env: BTreeMap<String, String>,
-    /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// Who runs inside.
     pub user: UserIds,
-    /// Name inside.
     pub hostname: String,
-    /// What of the host it sees.
     pub mounts: Vec<Bind>,
-    /// Memory file systems: path and size in bytes.
+    /// Sizes of the tmpfs mounts in bytes, by path.
     pub tmpfs: BTreeMap<String, u64>,
-    /// Limits.
     pub limits: Limits,
     /// Its relative CPU time on a busy host; absent for Docker's default of 1024.
     pub cpu_shares: Option<i64>,
-    /// Capabilities added to none.
+    /// Capabilities to add after all have been dropped.
     pub capabilities: Vec<String>,
-    /// Networks with fixed addresses; none = no network at all.
+    /// Networks with fixed addresses. If empty, the container has no network.
     pub addresses: Vec<(Name, Ipv4Addr)>,
-    /// Its questions for names go to the agent first.
+    /// Whether the agent is the container's first DNS server.
     pub asks_agent: bool,
-    /// Published ports: inside, protocol, where on the host.
+    /// Published ports: container port, protocol and host address.
     pub ports: Vec<(u16, Protocol, SocketAddr)>,
-    /// How it is stopped.
     pub stop: StopSpec,
     /// Where it differs from the hardened default.
     pub deviations: Deviations,
@@ -133,7 +125,7 @@ pub struct ImageConfig {
 /// A volume that Docker created for an image's `VOLUME` without a mount, and deletes with the container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageVolume {
-    /// Inside.
+    /// The path in the container.
     pub path: String,
     /// On the host.
     pub source: PathBuf,
@@ -143,58 +135,53 @@ pub struct ImageVolume {
     pub started: Timestamp,
 }
 
-/// A path of the host seen inside.
+/// A bind mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bind {
-    /// On the host; must exist.
+    /// The path on the host, which must exist.
     pub source: PathBuf,
-    /// Inside.
+    /// The path in the container.
     pub target: String,
-    /// Cannot be written inside.
     pub read_only: bool,
 }
 
-/// How a program inside ended.
+/// The result of a command in a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exited {
-    /// Exit code.
     pub code: i64,
-    /// Beginning of what it wrote.
+    /// The start of its output.
     pub output: Vec<u8>,
 }
 
-/// A program that an operator runs inside a container.
+/// A command that an operator runs in a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Program {
-    /// Its words.
     pub argv: Vec<String>,
-    /// Size of its terminal; absent = it has none.
+    /// The terminal size, or `None` to run without a terminal.
     pub terminal: Option<Size>,
-    /// Whether it gets input.
+    /// Whether standard input is attached.
     pub input: bool,
 }
 
-/// Of a terminal, in characters.
+/// A terminal size in characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Size {
-    /// Lines.
     pub rows: u16,
-    /// Characters in a line.
     pub columns: u16,
 }
 
-/// What an operator says to a program.
+/// Client input to a running command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// To its standard input.
+    /// Bytes for standard input.
     Data(Bytes),
-    /// There is no more.
+    /// The end of standard input.
     End,
-    /// The terminal changed.
+    /// The terminal was resized.
     Size(Size),
 }
 
-/// What it says.
+/// Output of a running command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Standard output, or all that a terminal shows.
@@ -203,23 +190,23 @@ pub enum Output {
     Errors(Bytes),
 }
 
-/// Something that others, or we, did to the engine.
+/// An event from the runtime, including those that the agent caused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// The first process of a container, and with it all others, has ended. The engine says so before it has cleaned
-    /// up, and answers no question about the container until then (measured: 0.5 s).
+    /// A container's main process has exited, and with it all others. Docker sends this before its cleanup, during which
+    /// requests about the container block (measured: 0.5 s).
     Died {
-        /// The engine's id.
+        /// The container id.
         container: String,
         /// Exit code.
         code: i64,
     },
     /// The kernel killed a process of a container for lack of memory.
     OutOfMemory {
-        /// The engine's id.
+        /// The container id.
         container: String,
     },
-    /// A container, or its place in a network, or an image.
+    /// A container, its network attachment or an image has changed.
     Container,
     /// A network was removed.
     Network,
@@ -227,13 +214,13 @@ pub enum Change {
 
 /// The container engine of this host.
 pub trait ContainerRuntime: Send + Sync {
-    /// Engine and API version, for people. Refused if the API is too old.
+    /// The engine and API versions, for display. Fails if the API is too old.
     fn version(&self) -> Call<'_, String>;
     /// The engine's sockets and data directory, which no host mount may expose.
     fn private_paths(&self) -> Call<'_, Vec<PathBuf>> {
         Box::pin(async { Ok(Vec::new()) })
     }
-    /// Every container with this platform's label, one-shot ones excepted. Complete, or an error.
+    /// All containers with this platform's label, except one-shot ones. The list is never partial.
     fn list<'a>(&'a self, platform: &'a str) -> Call<'a, Vec<ContainerStatus>>;
     /// Whether the same containers exist and run as in `seen`. It costs much less than [`Self::list`], and compares
     /// nothing else.
@@ -246,15 +233,15 @@ pub trait ContainerRuntime: Send + Sync {
     fn image_config<'a>(&'a self, image: &'a str) -> Call<'a, ImageConfig>;
     /// Writes a path in a container to `to` as a tar archive. False if the path does not exist.
     fn archive<'a>(&'a self, id: &'a str, path: &'a str, to: &'a mut (dyn Write + Send)) -> Call<'a, bool>;
-    /// Makes a container; its id.
+    /// Creates a container and returns its id.
     fn create<'a>(&'a self, container: &'a NewContainer) -> Call<'a, String>;
-    /// Starts it; started already is fine.
+    /// Starts a container. Succeeds if it is already running.
     fn start<'a>(&'a self, id: &'a str) -> Call<'a, ()>;
     /// Stops it and waits until it has; stopped already, or gone, is fine. The default is the timeout that it was created with.
     fn stop<'a>(&'a self, id: &'a str, stop: Option<&'a StopSpec>) -> Call<'a, ()>;
-    /// Sends a signal to its first process.
+    /// Sends a signal to the container's main process.
     fn signal<'a>(&'a self, id: &'a str, signal: &'a str) -> Call<'a, ()>;
-    /// Number of its first process on the host.
+    /// The host pid of the container's main process.
     fn first_process<'a>(&'a self, id: &'a str) -> Call<'a, u32>;
     /// The volumes that [`Self::remove`] would delete; none if the container is gone or was never started.
     fn image_volumes<'a>(&'a self, _id: &'a str) -> Call<'a, Vec<ImageVolume>> {
@@ -262,11 +249,11 @@ pub trait ContainerRuntime: Send + Sync {
     }
     /// Removes a stopped container with its [`Self::image_volumes`]; gone already is fine.
     fn remove<'a>(&'a self, id: &'a str) -> Call<'a, ()>;
-    /// Puts it into a network.
+    /// Connects a container to a network.
     fn attach<'a>(&'a self, id: &'a str, network: &'a Name, address: Ipv4Addr) -> Call<'a, ()>;
-    /// Runs a program inside; a short one is killed when its time is over.
+    /// Runs a command in a container. A command with a short deadline is killed when that expires.
     fn exec<'a>(&'a self, id: &'a str, argv: &'a [String], deadline: Duration) -> Call<'a, Exited>;
-    /// Runs a program inside with somebody who listens and talks; its exit code. It is hung up on when `input` ends or
+    /// Runs a command with streamed input and output, and returns its exit code. It receives SIGHUP when `input` ends or
     /// `output` is closed.
     fn converse<'a>(
         &'a self,
@@ -275,19 +262,19 @@ pub trait ContainerRuntime: Send + Sync {
         input: BoxStream<'a, Input>,
         output: mpsc::Sender<Output>,
     ) -> Call<'a, i64>;
-    /// Makes a container, runs it to its end, takes it away.
+    /// Creates a container, runs it to completion and removes it.
     fn run_once<'a>(
         &'a self,
         container: &'a NewContainer,
         task: TaskId,
         deadline: Duration,
     ) -> Call<'a, Exited>;
-    /// Takes away what interrupted [`Self::run_once`] calls left behind.
+    /// Removes the containers that interrupted [`Self::run_once`] calls left behind.
     fn sweep<'a>(&'a self, platform: &'a str) -> Call<'a, ()>;
-    /// Its output: the last `tail` lines, then what follows.
+    /// The last `tail` lines of a container's output, and new ones if `follow` is set.
     fn logs<'a>(&'a self, id: &'a str, tail: u32, follow: bool) -> BoxStream<'a, Result<Bytes, EngineError>>;
     /// Its output with times and streams. It has no deadline, and reads only as fast as it is polled.
     fn log_entries(&self, id: &str, range: LogRange) -> BoxStream<'static, Result<LogEntry, EngineError>>;
-    /// What changed, as it changes; ends when the engine goes away.
+    /// The event stream. It ends when the connection to the runtime is lost.
     fn changes(&self) -> BoxStream<'_, Change>;
 }

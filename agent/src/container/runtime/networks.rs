@@ -12,18 +12,14 @@ use super::{EngineError, LABEL_PLATFORM};
 /// The driver option that names the bridge.
 pub(crate) const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 
-/// A network as the engine has it, or should have it.
+/// An existing or desired Docker network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EngineNetwork {
-    /// The engine's id; empty before it is made.
+    /// Docker's id; empty until the network is created.
     pub id: String,
-    /// Its name.
     pub name: String,
-    /// Its driver.
     pub driver: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// Its subnets.
     pub subnets: Vec<Ipv4Net>,
     /// The bridge's address.
     pub gateway: Option<Ipv4Addr>,
@@ -40,15 +36,15 @@ impl EngineNetwork {
         self.labels.get(LABEL_PLATFORM).map(String::as_str)
     }
 
-    /// Its bridge.
+    /// The name of the bridge interface.
     #[must_use]
     pub fn bridge(&self) -> Option<&str> {
         self.options.get(BRIDGE_NAME).map(String::as_str)
     }
 
-    /// What of an existing network differs from what is wanted and cannot be changed; empty = nothing.
+    /// Describes the immutable settings that differ from `wanted`.
     ///
-    /// The range is not compared: it belongs to the last block at the time when the network was made.
+    /// The range is not compared: it lies in the block that was the last one when the network was created.
     #[must_use]
     pub fn differences(&self, wanted: &Self) -> Vec<String> {
         let mut found = Vec::new();
@@ -72,13 +68,12 @@ impl EngineNetwork {
 pub trait NetworkEngine: Send + Sync {
     /// All networks, foreign ones too.
     fn networks(&self) -> impl Future<Output = Result<Vec<EngineNetwork>, EngineError>> + Send;
-    /// Makes one.
     fn create_network(&self, wanted: &EngineNetwork) -> impl Future<Output = Result<(), EngineError>> + Send;
-    /// Removes one; the engine refuses while containers use it.
+    /// Docker refuses this while containers use the network.
     fn remove_network(&self, id: &str) -> impl Future<Output = Result<(), EngineError>> + Send;
 }
 
-/// The network as the Docker Engine knows it.
+/// The Docker name of a platform network.
 #[must_use]
 pub fn engine_network(network: &Name) -> String {
     format!("muster-{network}")

@@ -1,4 +1,4 @@
-//! Whether a platform still counts on this host, by the word of its coordinators.
+//! Asks the coordinators whether this host still belongs to their platform.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,20 +11,19 @@ use tonic::{Code, Status};
 
 use crate::state::identity_dir::IdentityDir;
 
-/// What is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Membership {
     /// It never joined, or its identity is gone.
     None,
-    /// Taken off the platform: its certificate is refused.
+    /// The host was removed: its certificate is rejected.
     Removed,
-    /// No coordinator answers.
+    /// No coordinator could be queried.
     Unknown(String),
-    /// A coordinator takes it for one of its hosts.
+    /// A coordinator accepts the host.
     Member,
 }
 
-/// Asks with a word that changes nothing: that of an image which nobody pushes.
+/// Tests the host's certificate with a call that has no effect: a status report for a nonexistent image push.
 pub async fn membership(state: &Path) -> Membership {
     let dir = IdentityDir::new(state);
     if !dir.exists() {

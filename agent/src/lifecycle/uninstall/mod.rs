@@ -1,5 +1,5 @@
-//! `muster-agent uninstall`: takes everything of ours off a host that was removed from its platform. Without `--yes` it
-//! only says what it would do.
+//! `muster-agent uninstall`: removes Muster's resources from a host that has left its platform. Without `--yes` it only
+//! lists them.
 
 mod membership;
 
@@ -19,7 +19,7 @@ use crate::network::command::run as command;
 use crate::network::names::DEVICE;
 use crate::network::{floating, forget_chain, forget_raw_chain, raw_chain_exists, routes};
 
-/// Tables of the packet filter that the agent may have made.
+/// The nftables tables that the agent may have created.
 const TABLES: [(&str, &str); 9] = [
     ("inet", "muster"),
     ("bridge", "muster"),
@@ -32,16 +32,16 @@ const TABLES: [(&str, &str); 9] = [
     ("ip6", "muster_ipv6"),
 ];
 
-/// There on hosts that are coordinators, too.
+/// This unit exists if the host also runs a coordinator.
 const COORDINATOR: &str = "/etc/systemd/system/muster-coordinator.service";
 
 /// Below the state directory: data of members, which only `--volumes` removes.
 const DATA: [&str; 3] = ["members", "quarantine", "copies"];
 
-/// Where wg(8) looks for userspace programs.
+/// Where wg(8) finds the sockets of userspace implementations.
 const SOCKETS: &str = "/run/wireguard";
 
-/// What may be removed.
+/// Options of `muster-agent uninstall`.
 #[derive(Debug, Clone, Args)]
 pub struct UninstallArgs {
     /// Remove the listed items; without this flag they are only listed.
@@ -61,7 +61,7 @@ pub struct UninstallArgs {
     pub files_dir: PathBuf,
 }
 
-/// One thing of ours on this host.
+/// A resource to remove.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Thing {
     Container { id: String, name: String },
@@ -93,12 +93,12 @@ impl Thing {
     }
 }
 
-/// Says what is to be removed, or removes it. In this order, so that nothing runs unprotected: containers first.
+/// Lists or removes the resources. Containers are removed first, so that none runs without firewall rules.
 ///
 /// # Errors
 /// The host still belongs to a platform, its agent runs, or something could not be removed.
 pub async fn run(args: &UninstallArgs, state: &Path) -> anyhow::Result<()> {
-    // An agent that runs would put everything back.
+    // A running agent would re-create everything.
     let held = lock(state)?;
     refuse_members(membership(state).await, args)?;
     let engine = Leftovers::find(&args.docker).await;
@@ -166,7 +166,7 @@ fn refuse_members(membership: Membership, args: &UninstallArgs) -> anyhow::Resul
     Ok(())
 }
 
-/// What is there, in the order in which it is removed.
+/// The existing resources, in order of removal.
 async fn inventory(engine: &Leftovers, args: &UninstallArgs, state: &Path) -> anyhow::Result<Vec<Thing>> {
     let mut things = connected(&engine.containers, &engine.networks, routes::ours().await?);
     let tables = command("nft", &["list", "tables"], "").await?;
@@ -200,7 +200,7 @@ async fn inventory(engine: &Leftovers, args: &UninstallArgs, state: &Path) -> an
     Ok(things)
 }
 
-/// Routes before networks: with a bridge's address the kernel takes every route away that names it.
+/// Orders routes before networks: removing a bridge also deletes the routes that use its address.
 fn connected(containers: &[(String, String)], networks: &[EngineNetwork], routes: Vec<String>) -> Vec<Thing> {
     let containers =
         containers.iter().map(|(id, name)| Thing::Container { id: id.clone(), name: name.clone() });
@@ -209,7 +209,7 @@ fn connected(containers: &[(String, String)], networks: &[EngineNetwork], routes
     containers.chain(routes.into_iter().map(Thing::Route)).chain(networks).collect()
 }
 
-/// What a userspace WireGuard program leaves: its socket, and the directory if it holds nothing else.
+/// The socket left by userspace WireGuard, or its directory if that holds nothing else.
 fn sockets(dir: &Path) -> Vec<PathBuf> {
     let socket = dir.join(format!("{DEVICE}.sock"));
     if !socket.exists() {
@@ -219,7 +219,7 @@ fn sockets(dir: &Path) -> Vec<PathBuf> {
     if alone { vec![dir.to_owned()] } else { vec![socket] }
 }
 
-/// What of the state directory goes: all of it, unless data of members is to stay.
+/// The paths to remove from the state directory. Member data is kept unless `volumes` is set.
 fn paths(state: &Path, volumes: bool) -> Vec<PathBuf> {
     if !state.exists() {
         return Vec::new();
@@ -265,7 +265,7 @@ async fn remove(engine: &Leftovers, thing: &Thing) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What stays, and how it goes too.
+/// Prints what was kept and how to remove it.
 fn kept(args: &UninstallArgs, state: &Path) {
     if !args.volumes && has_data(state) {
         println!(
@@ -279,7 +279,7 @@ fn kept(args: &UninstallArgs, state: &Path) {
     );
 }
 
-/// The coordinator of this host, if there is one, stays what it is.
+/// Describes the remaining binaries and units. The suggested command spares a coordinator on this host.
 fn programs(beside_coordinator: bool) -> &'static str {
     if beside_coordinator {
         return "binaries and units of this host's coordinator, and the agent's own (rm \

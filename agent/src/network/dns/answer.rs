@@ -1,4 +1,4 @@
-//! From the bytes of a question to the bytes of its answer. Pure.
+//! Builds the response to a DNS query, without I/O.
 
 use simple_dns::rdata::RData;
 use simple_dns::{
@@ -7,10 +7,10 @@ use simple_dns::{
 
 use super::zone::Zone;
 
-/// How long an answer may be kept, seconds: members move.
+/// The TTL in seconds. It is short because members move.
 const TTL: u32 = 5;
 
-/// The answer, of at most `longest` bytes, which are 512 or more. Absent = that was no question.
+/// The response, of at most `longest` bytes (512 or more). `None` if the packet is not a query.
 pub fn answer(zone: &Zone<'_>, question: &[u8], longest: usize) -> Option<Vec<u8>> {
     if header_buffer::has_flags(question, PacketFlag::RESPONSE).ok()? {
         return None;
@@ -44,12 +44,12 @@ fn understood(bytes: &[u8]) -> Option<Question<'_>> {
 fn fill<'a>(reply: &mut Packet<'a>, zone: &Zone<'_>, question: Question<'a>) -> RCODE {
     reply.questions.push(question.clone());
     let addresses = zone.addresses(&question.qname.to_string().to_ascii_lowercase());
-    // On this word the engine's resolver asks the host's name servers, from the member's network and through its filter.
+    // On REFUSED, Docker's resolver queries the host's DNS servers, from the member's network and subject to its firewall.
     if question.qclass != QCLASS::CLASS(CLASS::IN) || (addresses.is_empty() && zone.leaves) {
         return RCODE::Refused;
     }
     reply.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
-    // Where the filter lets no question out, that would only be seconds of waiting.
+    // Without egress, that fallback would only time out after several seconds.
     if addresses.is_empty() {
         return RCODE::NameError;
     }

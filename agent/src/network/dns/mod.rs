@@ -1,13 +1,13 @@
-//! Answers by DNS the names that a member has in its file of names (ADR 24).
+//! Serves the names in a member's hosts file over DNS (ADR 24).
 //!
-//! The sockets are on the loopback device of the member's own network namespace: nobody else can reach them, no packet filter
-//! stands before them, and who asks is known. Nothing is forwarded: the engine's resolver goes on to the host's name servers when
-//! we refuse, or are not there.
+//! The sockets are on the loopback device of the member's network namespace. So only that member can reach them, no firewall
+//! rule applies, and the client is known. Nothing is forwarded: Docker's resolver falls back to the host's DNS servers when
+//! the agent refuses a query or is not running.
 //!
-//! | what | where it is decided |
+//! | Topic | File |
 //! |---|---|
-//! | who has which names | `zone.rs` |
-//! | the answer to a question | `answer.rs` |
+//! | each member's names | `zone.rs` |
+//! | responses | `answer.rs` |
 //! | limits and deadlines | `server.rs` |
 //! | the way into a container's network | `sockets.rs`, `../inside/` |
 

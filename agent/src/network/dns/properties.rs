@@ -1,4 +1,4 @@
-//! Whatever a member sends: no answer or a well-formed one of bounded size, never a panic.
+//! Property test: any input yields no response or a well-formed one of bounded size, and never a panic.
 
 use muster_property::{Target as Property, bytes};
 use simple_dns::{Packet, PacketFlag, TYPE};
@@ -6,7 +6,7 @@ use simple_dns::{Packet, PacketFlag, TYPE};
 use super::answer::answer;
 use super::answer::tests::{ZONE, question};
 
-/// The record by which a question says that it takes long answers.
+/// The EDNS record with which a client accepts large responses.
 const EDNS: [u8; 11] = [0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 0];
 
 #[test]

@@ -1,4 +1,4 @@
-//! Takes one member's questions over UDP and TCP, within limits: whoever floods it delays only itself.
+//! Serves one member's DNS queries over UDP and TCP. Rate limits ensure that a flooding member delays only itself.
 
 use std::io;
 use std::time::Duration;
@@ -10,23 +10,23 @@ use tokio::time::{sleep, timeout};
 
 use super::sockets::Sockets;
 
-/// Longest question that is read, bytes.
+/// Maximum query size in bytes.
 const QUESTION_LEN_MAX: usize = 1232;
-/// Longest answer that every client takes in a datagram, bytes.
+/// The largest UDP response that every client accepts, in bytes.
 const DATAGRAM_LEN_MAX: usize = 512;
-/// Connections at the same time; more wait in the kernel.
+/// Maximum concurrent TCP connections. Others wait in the listen queue.
 const CONNECTIONS_MAX: usize = 4;
-/// Longest life of a connection.
+/// Maximum lifetime of a TCP connection.
 const CONNECTION_LIFE: Duration = Duration::from_secs(2);
-/// After so many datagrams, and after each question or connection over TCP, the agent's other work has its turn.
+/// The server pauses after this many datagrams, and after each TCP query or connection.
 const DATAGRAMS_AT_ONCE: usize = 20;
-/// For so long.
+/// The length of that pause.
 const REST: Duration = Duration::from_millis(5);
 
-/// From a question, and the longest that its answer may be, to the answer.
+/// Maps a query and a size limit to the response.
 type Answer<'a> = &'a (dyn Fn(&[u8], usize) -> Option<Vec<u8>> + Sync);
 
-/// Goes on until it is dropped.
+/// Runs until it is dropped.
 pub async fn serve(sockets: Sockets, answer: Answer<'_>) {
     let connections = join_all((0..CONNECTIONS_MAX).map(|_| connections(&sockets.tcp, answer)));
     tokio::join!(datagrams(&sockets.udp, answer), connections);
@@ -39,7 +39,7 @@ async fn datagrams(socket: &UdpSocket, answer: Answer<'_>) {
             if let Ok((length, from)) = socket.recv_from(&mut question).await
                 && let Some(reply) = answer(&question[..length], DATAGRAM_LEN_MAX)
             {
-                // Who misses it asks again.
+                // The client retries if the response is lost.
                 socket.send_to(&reply, from).await.ok();
             }
         }
@@ -50,14 +50,14 @@ async fn datagrams(socket: &UdpSocket, answer: Answer<'_>) {
 async fn connections(listener: &TcpListener, answer: Answer<'_>) {
     loop {
         if let Ok((stream, _)) = listener.accept().await {
-            // How it ends is the client's business.
+            // An error or timeout affects only this client.
             timeout(CONNECTION_LIFE, converse(stream, answer)).await.ok();
         }
         sleep(REST).await;
     }
 }
 
-/// Every message has its length before it.
+/// Serves the length-prefixed queries of one TCP connection.
 async fn converse(mut stream: TcpStream, answer: Answer<'_>) -> io::Result<()> {
     loop {
         let length = usize::from(stream.read_u16().await?);
@@ -88,7 +88,7 @@ mod tests {
             client.send_to(b"a", by_udp).await.unwrap();
             assert_eq!(client.recv(&mut [0; 8]).await.unwrap(), 2);
             let mut stream = TcpStream::connect(by_tcp).await.unwrap();
-            // Two questions, and one that is too long.
+            // Two valid queries, then one that is too long.
             stream.write_all(b"\0\x01a\0\x01b\xff\xff").await.unwrap();
             stream.read_to_end(&mut heard).await.unwrap();
             heard

@@ -9,7 +9,7 @@ use crate::network::inside::{Namespace, sockets};
 /// The hidden subcommand that calls [`hand_over`].
 pub const SUBCOMMAND: &str = "dns-sockets";
 
-/// Where one member asks.
+/// One member's DNS sockets.
 pub(super) struct Sockets {
     pub udp: UdpSocket,
     pub tcp: TcpListener,
@@ -23,10 +23,10 @@ impl Sockets {
     }
 }
 
-/// Opens both sockets where this process is, and sends them to its standard input.
+/// Opens both sockets in this process's network namespace, and passes them over the socket on standard input.
 ///
 /// # Errors
-/// The port is taken, or standard input is no socket.
+/// The port is in use, or standard input is not a socket.
 pub fn hand_over() -> anyhow::Result<()> {
     sockets::hand_over([(SocketType::DGRAM, ADDRESS), (SocketType::STREAM, ADDRESS)])
 }

@@ -1,4 +1,4 @@
-//! The names that one member has, read from its plan. Pure.
+//! Derives a member's DNS names from its plan.
 
 use std::net::Ipv4Addr;
 
@@ -8,19 +8,19 @@ use muster_model::plan::HostPlan;
 use crate::container::dns::file_of_names;
 use crate::decide::egress::may_leave;
 
-/// What one member is told.
+/// The names that one member can resolve.
 #[derive(Debug, Clone, Copy)]
 pub struct Zone<'a> {
     /// Lines of an address and its names, as in `/etc/hosts`.
     pub lines: &'a str,
-    /// Every name is known with this behind it, too.
+    /// An optional suffix of every name.
     pub domain: &'a str,
-    /// The member may ask other name servers.
+    /// Whether the member has egress, and so can reach other DNS servers.
     pub leaves: bool,
 }
 
 impl<'a> Zone<'a> {
-    /// A member that has left the plan, and still runs, has no names and is left to the next server.
+    /// A member's zone. One that has left the plan but still runs gets an empty zone, and falls back to the next server.
     pub fn of(plan: &'a HostPlan, member: MemberId, domain: &'a str) -> Self {
         let Some(member) = plan.members.iter().find(|planned| planned.member == member) else {
             return Self { lines: "", domain, leaves: true };
@@ -28,7 +28,7 @@ impl<'a> Zone<'a> {
         Self { lines: file_of_names(member).unwrap_or_default(), domain, leaves: may_leave(plan, member) }
     }
 
-    /// What a name in lower case stands for; empty = it is none of ours.
+    /// The addresses of a lowercase name; empty if it is not in the zone.
     pub fn addresses(&self, name: &str) -> Vec<Ipv4Addr> {
         let short = name.strip_suffix(self.domain).and_then(|rest| rest.strip_suffix('.')).unwrap_or(name);
         let address = |line: &str| {

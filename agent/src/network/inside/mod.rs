@@ -83,7 +83,7 @@ impl<S: Server> Instances<'_, S> {
         let clients = self.clients();
         self.by_container.retain(|id, instance| {
             let again = instance.server.is_err() && instance.since.elapsed() >= AGAIN;
-            // One that has just started is not known to run yet.
+            // A container that has just started is not yet listed as running.
             !again && (clients.contains_key(id) || instance.namespace.is_in_use())
         });
         for (id, client) in &clients {
@@ -111,7 +111,7 @@ impl<S: Server> Instances<'_, S> {
         let (before, of) = (self.by_container.remove(id), id.to_owned());
         let Ok(Some(namespace)) = simulated::blocking(move || Namespace::of(&of)).await else { return };
         let server = match before.filter(|instance| instance.namespace == namespace) {
-            // The process by which it was found has ended, and others are still in it.
+            // The namespace is the same; only the process through which it was found has exited.
             Some(instance) => instance.server,
             None => self.server.open(&namespace, client).await.map(|serve| spawn(self.group, S::NAME, serve)),
         };

@@ -1,20 +1,19 @@
-//! A container's network namespace, found by the control groups of processes: the engine names no process before the
-//! container's program runs, and that may ask at once.
+//! Finds a container's network namespace through the cgroups of processes. Docker reports a pid only once the container's
+//! command runs, and that may send a query immediately.
 
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// This process.
 const OURS: &str = "/proc/self";
 
-/// A network namespace, held open: its number is not given to another meanwhile.
+/// A network namespace, held open so that its inode number is not reused.
 #[derive(Debug)]
 pub struct Namespace {
     file: File,
     number: u64,
-    /// `/proc/...` of one that was in it.
+    /// The `/proc` directory of the process through which it was found.
     process: PathBuf,
 }
 
@@ -25,7 +24,7 @@ impl PartialEq for Namespace {
 }
 
 impl Namespace {
-    /// That of the container with this id; absent while no process is in it, or its loopback device is not up.
+    /// The namespace of a container. `None` until it has a process and its loopback device is up.
     pub fn of(container: &str) -> Option<Self> {
         let processes = fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path());
         let belongs = |process: &PathBuf| {
@@ -34,8 +33,8 @@ impl Namespace {
         processes.filter(belongs).find_map(Self::of_process)
     }
 
-    // Safety: a container's first process begins in the host's network, where nothing must listen. And any user can give a control
-    // group a container's name, but has a network of its own only in a user namespace of its own.
+    // A container's first process starts in the host's namespace, where the agent must not listen. The user namespace is
+    // checked too: any user can name a cgroup after a container, but needs a new user namespace for a network namespace.
     fn of_process(process: PathBuf) -> Option<Self> {
         let file = File::open(process.join("ns/net")).ok()?;
         let (number, ours) = (file.metadata().ok()?.ino(), Path::new(OURS));
@@ -44,18 +43,18 @@ impl Namespace {
         (apart && by_root && has_loopback(&process)).then_some(Self { file, number, process })
     }
 
-    /// The process by which it was found is still in it.
+    /// Whether the process through which it was found is still in it.
     pub fn is_in_use(&self) -> bool {
         number_of(&self.process, "net") == Some(self.number)
     }
 
-    /// Where another program can open it.
+    /// A path at which another process can open it.
     pub fn path(&self) -> String {
         format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd())
     }
 }
 
-/// A network without any address lets a socket be bound all the same, which then answers from another address for good.
+/// Whether 127.0.0.1 is configured. A socket can be bound earlier, but then always replies from the wrong address.
 fn has_loopback(process: &Path) -> bool {
     fs::read_to_string(process.join("net/fib_trie")).is_ok_and(|routes| routes.contains("127.0.0.1"))
 }

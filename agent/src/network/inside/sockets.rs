@@ -1,5 +1,5 @@
-//! Sockets in another network namespace. A short-lived copy of this program opens them there and hands them over, so that no
-//! thread of the agent ever leaves the host's network.
+//! Opens sockets in another network namespace. A short-lived child process opens them and passes them back, so that no
+//! thread of the agent leaves the host's namespace.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -19,17 +19,16 @@ use tokio::time::timeout;
 
 use super::Namespace;
 
-/// Longest time that it may take.
+/// Timeout of the child process.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// Connections that wait.
 const BACKLOG: i32 = 64;
-/// Room for a message with two sockets, bytes.
+/// Size of a control message with two file descriptors, in bytes.
 const SPACE: usize = rustix::cmsg_space!(ScmRights(2));
 
 /// Runs a subcommand of this program in a namespace, and returns the two sockets that it passes to [`hand_over`].
 pub(crate) async fn open(namespace: &Namespace, subcommand: &str) -> anyhow::Result<[OwnedFd; 2]> {
     let (ours, theirs) = UnixDatagram::pair()?;
-    // Not by its path: an upgrade may have put another version there.
+    // The running binary: an upgrade may have replaced the file at its path.
     let program = format!("/proc/{}/exe", std::process::id());
     let child = Command::new("nsenter")
         .args([&format!("--net={}", namespace.path()), &program, subcommand])
@@ -70,7 +69,7 @@ pub(crate) fn hand_over(wanted: [(SocketType, SocketAddrV4); 2]) -> anyhow::Resu
 
 fn bound(kind: SocketType, address: SocketAddrV4) -> io::Result<OwnedFd> {
     let socket = rustix::net::socket_with(AddressFamily::INET, kind, SocketFlags::NONBLOCK, None)?;
-    // Connections of the agent before this one linger.
+    // Connections of the previous agent process may still hold the port.
     sockopt::set_socket_reuseaddr(&socket, kind == SocketType::STREAM)?;
     rustix::net::bind(&socket, &address)?;
     if kind == SocketType::STREAM {

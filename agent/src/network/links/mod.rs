@@ -1,5 +1,5 @@
-//! Measures the way through the mesh to every other host: whether it answers, how fast, and how large a packet passes.
-//! Judges nothing; the coordinator makes a matrix of what all hosts say.
+//! Measures reachability, latency and path MTU to every other host through the mesh. The coordinator combines and evaluates
+//! the results of all hosts.
 
 mod round;
 
@@ -22,14 +22,14 @@ use crate::shared::Shared;
 
 /// Between two rounds.
 const PERIOD: Duration = Duration::from_secs(5);
-/// Small echoes of one round to each host, and the pause after each.
+/// Number of small pings per host and round, and the pause after each.
 const SMALL: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(20);
-/// Longest wait for answers, twice in a round.
+/// Timeout for replies, applied twice per round.
 const ANSWERS: Duration = Duration::from_secs(1);
 /// How long the times of the handshakes are reused.
 const HANDSHAKES_AGE_MAX: Duration = Duration::from_secs(30);
-/// Full packets of one round: one may be lost for other reasons than its size.
+/// Number of full-size pings per round. A single one could be lost for a reason other than its size.
 const FULL: usize = 2;
 
 /// Measures until the group is cancelled.
@@ -52,7 +52,7 @@ async fn keep(shared: &Shared) {
         if let Some(mesh) = &known {
             match measure(mesh).await {
                 Ok(round) => tell(shared, mesh, &round, &mut handshakes).await,
-                // `reset` says so to the operator, with the same kind of socket.
+                // `reset` uses the same kind of socket and reports the condition.
                 Err(error) => tracing::debug!(%error, "cannot measure mesh connectivity"),
             }
         }
@@ -60,7 +60,7 @@ async fn keep(shared: &Shared) {
     }
 }
 
-/// One round. An answer counts only for the question that it answers.
+/// Runs one round. Replies are matched to requests by sequence number.
 async fn measure(mesh: &Mesh) -> io::Result<Round> {
     let mut echo = Echo::open()?;
     let mut round = Round::new(mesh.peers.iter().map(|peer| peer.address));
@@ -100,7 +100,7 @@ async fn ask_whole(
     Ok(())
 }
 
-/// Until all is answered, or for this long.
+/// Receives replies until the round is complete or `span` has elapsed.
 async fn listen(echo: &Echo, round: &mut Round, mtu: u16, span: Duration) -> io::Result<()> {
     let until = Instant::now() + span;
     while !round.is_complete(SMALL, mtu) {
@@ -111,7 +111,7 @@ async fn listen(echo: &Echo, round: &mut Round, mtu: u16, span: Duration) -> io:
     Ok(())
 }
 
-/// Tried where a full packet does not pass: near the MTU in small steps, as tunnels take a few bytes, then coarsely.
+/// The sizes to try if a full packet is lost: fine steps near the MTU, for typical tunnel overheads, then coarse ones.
 fn sizes_below(mtu: u16) -> Vec<u16> {
     let near = [8, 20, 28, 40, 60, 80, 100, 120].map(|less| mtu.saturating_sub(less));
     let mut sizes: Vec<u16> = near.into_iter().chain([1_280, 1_200, 1_000, 800, 576]).collect();
@@ -145,7 +145,7 @@ async fn tell(shared: &Shared, mesh: &Mesh, round: &Round, handshakes: &mut Hand
         forwards: forwards.is_ok_and(|text| text.trim() == "1"),
         port: mesh.port,
         mtu: mesh.mtu,
-        // By the machine's clock, as the kernel notes them: the agent's own stands still while the machine is paused.
+        // Handshake times use the system clock. The agent's monotonic clock stops while the machine is suspended.
         links: round.links(mesh, handshakes, SystemClock::shared().now_ms() / 1_000),
     };
     let news = {
@@ -181,7 +181,7 @@ mod tests {
             address: [127, 0, 0, last].into(),
             blocks: Vec::new(),
         };
-        // 192.0.2.0/24 is for documentation: nobody answers there.
+        // 192.0.2.0/24 is reserved for documentation, so no host replies.
         let mut silent = peer(3);
         silent.address = [192, 0, 2, 3].into();
         let mesh = Mesh {

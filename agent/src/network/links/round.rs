@@ -1,4 +1,4 @@
-//! Questions and answers of one round. Pure: the time is told.
+//! Tracks the requests and replies of one round of measurements, without I/O or a clock.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -8,12 +8,11 @@ use muster_model::link::Link;
 use muster_model::network::Mesh;
 use tokio::time::Instant;
 
-/// What was asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Question {
-    /// A small echo.
+    /// A ping of minimal size.
     Small,
-    /// A packet of this many bytes that may not be cut into pieces.
+    /// A ping of this many bytes that must not be fragmented.
     Whole(u16),
 }
 
@@ -24,7 +23,6 @@ struct Peer {
     packet: Option<u16>,
 }
 
-/// One round.
 #[derive(Debug, Default)]
 pub struct Round {
     open: BTreeMap<(Ipv4Addr, u16), (Question, Instant)>,
@@ -32,12 +30,11 @@ pub struct Round {
 }
 
 impl Round {
-    /// For these hosts.
     pub fn new(addresses: impl Iterator<Item = Ipv4Addr>) -> Self {
         Self { open: BTreeMap::new(), peers: addresses.map(|address| (address, Peer::default())).collect() }
     }
 
-    /// A question went out.
+    /// Records a sent request.
     pub fn asked(&mut self, address: Ipv4Addr, sequence: u16, question: Question, now: Instant) {
         if question == Question::Small
             && let Some(peer) = self.peers.get_mut(&address)
@@ -47,7 +44,7 @@ impl Round {
         self.open.insert((address, sequence), (question, now));
     }
 
-    /// An answer came. One to no question of this round, or a second one, says nothing.
+    /// Records a reply. Duplicates and replies to other rounds are ignored.
     pub fn answered(&mut self, address: Ipv4Addr, sequence: u16, now: Instant) {
         let Some((question, asked)) = self.open.remove(&(address, sequence)) else { return };
         let Some(peer) = self.peers.get_mut(&address) else { return };
@@ -57,21 +54,21 @@ impl Round {
         }
     }
 
-    /// Nothing can be learned by waiting.
+    /// Whether every host has replied to all small pings and to a full-size one.
     #[must_use]
     pub fn is_complete(&self, small: u32, mtu: u16) -> bool {
         let complete = |peer: &Peer| peer.times.len() >= small as usize && peer.packet == Some(mtu);
         self.peers.values().all(complete)
     }
 
-    /// Hosts that answer, but not to a full packet.
+    /// Hosts that reply to small pings but not to full-size ones.
     #[must_use]
     pub fn narrow(&self, mtu: u16) -> Vec<Ipv4Addr> {
         let narrow = |peer: &Peer| !peer.times.is_empty() && peer.packet != Some(mtu);
         self.peers.iter().filter(|(_, peer)| narrow(peer)).map(|(address, _)| *address).collect()
     }
 
-    /// What is told. `handshakes` is what `wg show ... latest-handshakes` prints, `now_s` seconds since 1970.
+    /// The results to report. `handshakes` is the output of `wg show ... latest-handshakes`; `now_s` is Unix time.
     #[must_use]
     pub fn links(&self, mesh: &Mesh, handshakes: &str, now_s: u64) -> Vec<Link> {
         let handshakes: BTreeMap<&str, u64> = handshakes
@@ -97,7 +94,7 @@ impl Round {
     }
 }
 
-/// Microseconds.
+/// The median in microseconds.
 fn median(times: &[Duration]) -> Option<u64> {
     let mut times = times.to_vec();
     times.sort_unstable();

@@ -1,4 +1,4 @@
-//! Asks hosts for an echo (ICMP) and reads the answers. Judges nothing.
+//! Sends ICMP echo requests and receives the replies.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket as StdSocket};
@@ -11,15 +11,15 @@ const ECHO_REQUEST: u8 = 8;
 const ECHO_REPLY: u8 = 0;
 const HEADER: usize = 8;
 const IP_HEADER: usize = 20;
-/// As silent as a loss on the way: too long for the device, or to a peer that the mesh does not have, or has no address of, yet.
+/// Send errors that count as packet loss: the packet exceeds the MTU, or WireGuard has no such peer or no endpoint for it.
 const NEVER_LEFT: [Errno; 3] = [Errno::MSGSIZE, Errno::NOKEY, Errno::DESTADDRREQ];
 
 /// A raw socket; needs CAP_NET_RAW.
 pub struct Echo {
     socket: UdpSocket,
-    /// For packets whose IP header is ours; opened when needed.
+    /// The socket for packets with a custom IP header, opened on first use.
     whole: Option<UdpSocket>,
-    /// Tells our answers from those to other programs.
+    /// Distinguishes replies to this socket from replies to other processes.
     identifier: [u8; 2],
     sequence: u16,
 }
@@ -28,7 +28,7 @@ impl Echo {
     /// Opens the socket.
     ///
     /// # Errors
-    /// Not allowed, or no more sockets.
+    /// Permission is denied, or no file descriptor is available.
     pub fn open() -> io::Result<Self> {
         let socket = raw(ipproto::ICMP)?;
         let mut identifier = [0; 2];
@@ -36,17 +36,17 @@ impl Echo {
         Ok(Self { socket, whole: None, identifier, sequence: 0 })
     }
 
-    /// Asks one host; returns the question's number. An address without a route is as silent as a dark host.
+    /// Pings a host and returns the sequence number. A missing route counts as packet loss.
     ///
     /// # Errors
-    /// The question could not leave this host for a reason of our own.
+    /// A local error prevented sending.
     pub async fn ask(&mut self, address: Ipv4Addr) -> io::Result<u16> {
         self.sequence = self.sequence.wrapping_add(1);
         let request = request(self.identifier, self.sequence, HEADER);
         sent(self.socket.send_to(&request, (address, 0)).await).map(|()| self.sequence)
     }
 
-    /// Asks with a packet of `size` bytes, IP header included, which nobody may cut into pieces. The answer is as large.
+    /// Pings with an unfragmentable packet of `size` bytes, including the IP header. The reply has the same size.
     ///
     /// # Errors
     /// As with [`Self::ask`].
@@ -62,10 +62,10 @@ impl Echo {
         sent(result).map(|()| self.sequence)
     }
 
-    /// The next host that answered, and the number of the question.
+    /// Waits for a reply, and returns its source and sequence number.
     ///
     /// # Errors
-    /// The socket is of no use any more.
+    /// The socket has failed.
     pub async fn answer(&self) -> io::Result<(Ipv4Addr, u16)> {
         let mut packet = [0; 576];
         loop {
@@ -89,7 +89,7 @@ fn raw(protocol: rustix::net::Protocol) -> io::Result<UdpSocket> {
     UdpSocket::from_std(StdSocket::from(socket))
 }
 
-/// What never left counts as lost on the way.
+/// Ignores the send errors that count as packet loss.
 fn sent(result: io::Result<usize>) -> io::Result<()> {
     let lost = |error: &io::Error| {
         unreachable(error) || Errno::from_io_error(error).is_some_and(|errno| NEVER_LEFT.contains(&errno))
@@ -104,7 +104,7 @@ fn unreachable(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable)
 }
 
-/// An IPv4 packet with "don't fragment"; the kernel fills in its length, checksum, number and our address.
+/// An IPv4 packet with "don't fragment". The kernel fills in the length, checksum, id and source address.
 fn whole(identifier: [u8; 2], sequence: u16, to: Ipv4Addr, size: u16) -> Vec<u8> {
     let mut packet = vec![0x45, 0, 0, 0, 0, 0, 0x40, 0, 64, 1, 0, 0, 0, 0, 0, 0];
     packet.extend(to.octets());
@@ -112,7 +112,7 @@ fn whole(identifier: [u8; 2], sequence: u16, to: Ipv4Addr, size: u16) -> Vec<u8>
     packet
 }
 
-/// An echo request of `length` bytes; what follows the header is zero, and no part of the sum.
+/// An echo request of `length` bytes. The payload is zero, so it does not affect the checksum.
 fn request(identifier: [u8; 2], sequence: u16, length: usize) -> Vec<u8> {
     let [high, low] = sequence.to_be_bytes();
     let mut packet = [ECHO_REQUEST, 0, 0, 0, identifier[0], identifier[1], high, low];
@@ -125,7 +125,7 @@ fn request(identifier: [u8; 2], sequence: u16, length: usize) -> Vec<u8> {
     packet
 }
 
-/// The number of the question, if a received packet, with its IPv4 header, is an echo reply to us.
+/// The sequence number, if the IPv4 packet is an echo reply with this identifier.
 fn answer_to(packet: &[u8], identifier: [u8; 2]) -> Option<u16> {
     let header = packet.first().map_or(0, |first| usize::from(first & 0x0f) * 4);
     let icmp = packet.get(header..).filter(|icmp| header >= IP_HEADER && icmp.len() >= HEADER)?;

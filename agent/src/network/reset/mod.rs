@@ -22,7 +22,7 @@ use crate::decide::silence::{Requests, Silences};
 use crate::network::{balancer, dead};
 use crate::shared::Shared;
 
-/// Between two questions to each host.
+/// Interval between pings to each host.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 /// Between two requests to a host that has missed one.
 const ASK_SUSPECTS_EVERY: Duration = Duration::from_millis(50);
@@ -30,7 +30,7 @@ const ASK_SUSPECTS_EVERY: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(1);
 /// Longest time that closing connections delays the confirmation of a fence.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
-/// Refusals in the kernel are renewed this often; they end there by themselves when this agent is gone.
+/// Renewal interval of the kernel's reject entries, which expire if the agent stops.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
 
 /// Closes the members' connections to addresses that the firewall has just fenced off.
@@ -51,7 +51,7 @@ pub async fn close_connections(shared: &Shared, addresses: &[Ipv4Addr]) {
     }
 }
 
-/// Asks, judges and resets until the group is cancelled.
+/// Pings the other hosts and resets connections to lost ones, until the group is cancelled.
 ///
 /// # Errors
 /// Never.
@@ -179,7 +179,7 @@ fn addresses(shared: &Shared) -> BTreeMap<Ipv4Addr, HostId> {
     mesh.into_iter().flat_map(|mesh| &mesh.peers).map(|peer| (peer.address, peer.host.clone())).collect()
 }
 
-/// What the kernel was told to refuse.
+/// The addresses that the kernel rejects, and when they were last loaded.
 #[derive(Default)]
 struct Kernel {
     refused: Option<BTreeSet<Ipv4Addr>>,
@@ -187,7 +187,7 @@ struct Kernel {
 }
 
 impl Kernel {
-    /// Safety of this order: refused first, destroyed afterwards; otherwise clients connect again into the dark.
+    /// Reject new connections before closing open ones, or clients would reconnect to the lost host and hang.
     async fn bring_to(&mut self, shared: &Shared, wanted: BTreeSet<Ipv4Addr>) {
         let same = self.refused.as_ref() == Some(&wanted);
         let fresh = wanted.is_empty() || self.told.is_some_and(|told| told.elapsed() < RENEW_EVERY);
