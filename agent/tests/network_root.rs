@@ -1,5 +1,5 @@
-//! The network of a host for real: kernel namespaces as members, nftables and iptables as they are, only the Docker
-//! Engine replaced by one that makes bridges with `ip`. Needs root; says so loudly when it cannot run.
+//! Tests a host's network with real nftables and iptables. Members are network namespaces, and a fake Docker creates bridges
+//! with `ip`. Needs root; otherwise skipped with a message.
 
 #![allow(clippy::unwrap_used)]
 
@@ -74,7 +74,7 @@ async fn scenario() {
     let mut network = Network::new(engine.clone(), "p1".to_owned(), "/dev/null".into());
     let mut plan = plan();
     assert_eq!(codes(&network.ensure(&plan, &[]).await), [""; 0]);
-    // As Docker does on each host; without it nobody would reach anybody in another network anyway.
+    // Docker enables this on every host. Without it, networks would be isolated regardless of the rules.
     sh("echo 1 >/proc/sys/net/ipv4/ip_forward");
     let server = Member::new("mu-dbnet", SERVER, Ipv4Addr::new(172, 31, 10, 17));
     let client = Member::new("mu-dbnet", CLIENT, Ipv4Addr::new(172, 31, 10, 17));
@@ -94,7 +94,7 @@ async fn scenario() {
     assert!(codes(&network.ensure(&plan, &[]).await).contains(&"net-filter-changed"));
     only_what_is_listed("after a flush");
 
-    // Not every kernel can have the second table.
+    // Not every kernel supports the bridge table.
     sh(
         "nft insert rule inet muster towards_member accept; nft insert rule bridge muster forward accept || true",
     );
@@ -141,7 +141,7 @@ async fn scenario() {
     assert!(!left.to_lowercase().contains("muster") && !left.contains("mu-dbnet"), "left behind: {left}");
 }
 
-/// Who is shut out loses the connections that it has, and neither it nor the members here can open new ones.
+/// A fenced address loses its connections, and no new ones can be opened in either direction.
 async fn shut_out(network: &mut Network<Bridges>, plan: &mut HostNetwork, client: &Member) {
     let remote = Member::on_another_host(REMOTE);
     let _listening = remote.listen(7000);
@@ -187,7 +187,7 @@ async fn refusals_on_one_bridge(network: &mut Network<Bridges>, plan: &mut HostN
     assert_eq!(attempt(), Ok(()));
 }
 
-/// The host's own address, and its operator's, lie in a subnet of ours, as in the default network of some providers.
+/// The addresses of the host and its operator lie in a Muster subnet, as in some providers' default networks.
 async fn address_of_its_own(network: &mut Network<Bridges>, plan: &HostNetwork) {
     let (own, operators) = (Ipv4Addr::new(172, 31, 10, 200), Ipv4Addr::new(172, 31, 10, 201));
     let operator = Member::namespace();

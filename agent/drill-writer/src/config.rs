@@ -1,4 +1,4 @@
-//! What a writer is told: where to write, how fast, where its ledger is. Reads and judges one file.
+//! Reads and validates the writer's configuration file.
 
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{bail, ensure};
 use serde::Deserialize;
 
-/// The configuration.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
@@ -14,20 +13,19 @@ pub struct Config {
     pub engine: String,
     /// Connection strings; one may name several servers.
     pub endpoints: Vec<String>,
-    /// Marks what this writer writes.
+    /// The run id that is stored with every item.
     pub run: String,
-    /// The ledger.
+    /// The path of the write log.
     pub ledger: PathBuf,
-    /// Where the status is served; absent = nowhere.
+    /// The address of the status endpoint, if any.
     #[serde(default)]
     pub listen: Option<String>,
-    /// Writes per second.
     #[serde(default = "default_rate")]
     pub writes_per_second: u32,
     /// Bytes per second that are also written to scratch data.
     #[serde(default)]
     pub load: Option<NonZeroU32>,
-    /// Ask nothing of a server but that it answers: it may be a replica.
+    /// Accept any server that responds, including a replica.
     #[serde(skip)]
     pub any_server: bool,
 }
@@ -45,12 +43,12 @@ impl Config {
         Ok(config)
     }
 
-    /// The same, and a replica will do.
+    /// The same configuration, but replicas are accepted.
     pub fn of_any_server(self) -> Self {
         Self { any_server: true, ..self }
     }
 
-    /// The same for the server at `place` alone, with a ledger and a run of its own.
+    /// The configuration for only the endpoint at index `place`, with its own write log and run id.
     pub fn member_direct(mut self, place: usize) -> anyhow::Result<Self> {
         self.any_server = true;
         let count = self.endpoints.len();

@@ -1,4 +1,5 @@
-//! What was sent and what was answered, on disk before the writer goes on. One JSON object per line; nothing is changed.
+//! The write log: an append-only file of writes and their results, one JSON object per line. Each result is flushed before
+//! the next write.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -17,7 +18,7 @@ enum Line {
     Answer { seq: u64, at: u64, unknown: Option<String> },
 }
 
-/// One item as the ledger knows it.
+/// One item in the write log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub key: String,
@@ -25,12 +26,11 @@ pub struct Entry {
     pub endpoint: String,
     /// Milliseconds since 1970.
     pub sent_at: u64,
-    /// When the answer came, and why it is no acknowledgement, if it is none. Absent = the writer never saw one.
+    /// The time of the result, and the error if it was not an acknowledgement. `None` if no result was recorded.
     pub answer: Option<(u64, Option<String>)>,
 }
 
 impl Entry {
-    /// What was sent.
     pub fn item(&self, seq: u64) -> Item {
         Item { seq, key: self.key.clone(), value: self.value.clone() }
     }
@@ -41,10 +41,10 @@ impl Entry {
     }
 }
 
-/// The items of a ledger by number.
+/// The items by sequence number.
 pub type Entries = BTreeMap<u64, Entry>;
 
-/// Reads a ledger; a torn last line (the writer was killed in it) does not count.
+/// Reads a write log. An incomplete last line, left by a killed writer, is ignored.
 ///
 /// # Errors
 /// The file cannot be read, or a line before the last is damaged.
@@ -52,7 +52,7 @@ pub fn read(path: &Path) -> io::Result<Entries> {
     Ok(parse(&std::fs::read_to_string(path)?)?.0)
 }
 
-/// The items, and the length of the part that is good.
+/// Returns the items and the length of the valid prefix.
 fn parse(text: &str) -> io::Result<(Entries, usize)> {
     let mut entries = Entries::new();
     let mut good = 0;
@@ -77,13 +77,13 @@ fn parse(text: &str) -> io::Result<(Entries, usize)> {
     Ok((entries, good))
 }
 
-/// A ledger that is written to.
+/// A write log that is open for appending.
 pub struct Ledger {
     file: File,
 }
 
 impl Ledger {
-    /// Opens or makes it, and says which item was the last.
+    /// Opens or creates the log, and returns it with the last sequence number.
     pub fn open(path: &Path) -> io::Result<(Self, u64)> {
         let (entries, good) = match std::fs::read_to_string(path) {
             Ok(text) => parse(&text)?,
@@ -95,14 +95,14 @@ impl Ledger {
         Ok((Self { file }, entries.keys().next_back().copied().unwrap_or(0)))
     }
 
-    /// Notes an item that is about to be sent, and to which member behind that endpoint if that is known.
+    /// Records an item before it is sent, with the member behind the endpoint if that is known.
     pub fn sent(&mut self, item: &Item, endpoint: &str, member: Option<&str>, at: u64) -> io::Result<()> {
         let Item { seq, key, value } = item.clone();
         let (endpoint, member) = (endpoint.to_owned(), member.map(str::to_owned));
         self.append(&Line::Sent { seq, key, value, endpoint, member, at })
     }
 
-    /// Notes an answer; on disk when this returns.
+    /// Records a result and flushes it to disk.
     pub fn answered(&mut self, seq: u64, outcome: &Outcome, at: u64) -> io::Result<()> {
         let unknown = match outcome {
             Outcome::Acked => None,

@@ -1,4 +1,4 @@
-//! Reads one acknowledged item again and again, and notes when it was there: how long a reader waits during a fault.
+//! Reads one acknowledged item repeatedly, to measure how long reads are unavailable during a fault.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -13,13 +13,13 @@ use crate::engine::{self, Engine, Item, Session};
 use crate::ledger;
 use crate::time::Clock;
 
-/// A client that is not answered for so long tries the next server.
+/// The timeout after which the next server is tried.
 const WAIT: Duration = Duration::from_secs(2);
 
-/// Reads until it is ended. Beside the ledger, in `LEDGER.reads`, is a line for each success: milliseconds since 1970.
+/// Reads until the process is terminated. Each success appends its Unix time in milliseconds to `LEDGER.reads`.
 ///
 /// # Errors
-/// The configuration or the ledger is of no use, or has nothing acknowledged; nothing that a server does is an error here.
+/// The configuration or the write log is unusable, or no write was acknowledged. Server failures are not errors.
 pub async fn read(config: &Config) -> anyhow::Result<()> {
     let entries = ledger::read(&config.ledger).context("cannot access the write log")?;
     let acked = entries.iter().find(|(_, entry)| entry.acked_at().is_some());

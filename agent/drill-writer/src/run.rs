@@ -1,4 +1,4 @@
-//! The writing itself: one item after the other at a steady rate, reconnecting at once, never repeating one.
+//! The write loop: sequential items at a fixed rate. It reconnects immediately and never repeats an item.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ use crate::ledger::Ledger;
 use crate::load;
 use crate::status::Status;
 
-/// Between two tries to connect, after every server was tried.
+/// Delay after connecting has failed for every server.
 const RETRY: Duration = Duration::from_millis(20);
 
 /// Writes until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// The configuration or the ledger is of no use; nothing that a server does is an error here.
+/// The configuration or the write log is unusable. Server failures are not errors.
 pub async fn run(config: &Config) -> anyhow::Result<()> {
     let servers = engine::servers(config)?;
     let status = Status::new();
@@ -67,7 +67,7 @@ struct Writer<'a> {
 impl Writer<'_> {
     async fn write(mut self) -> anyhow::Result<()> {
         let mut ticks = tokio::time::interval(Duration::from_secs(1) / self.config.writes_per_second);
-        // After a gap it goes on at its rate, instead of catching up.
+        // After a gap, continue at the normal rate instead of catching up.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut at = 0;
         loop {
@@ -77,7 +77,7 @@ impl Writer<'_> {
         }
     }
 
-    /// A session with the first server that gives one, beginning with the one at `first`.
+    /// Connects to the first available server, starting at index `first`.
     async fn connect(&self, first: usize) -> (Box<dyn Session>, usize) {
         loop {
             for offset in 0..self.servers.len() {
@@ -91,7 +91,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes until an answer is not an acknowledgement.
+    /// Writes until a write is not acknowledged.
     async fn write_to(
         &mut self,
         mut session: Box<dyn Session>,

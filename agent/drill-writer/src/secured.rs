@@ -1,5 +1,5 @@
-//! TLS as a connection string asks for it: the server must have a certificate of the CA that is named, for the address that
-//! was dialled. Knows no engine.
+//! TLS settings for all engines. The server's certificate must be from the CA in the connection string, and match the
+//! address that was dialled.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-/// Believes the CAs in a PEM file, and nobody else.
+/// A configuration that trusts only the CAs in a PEM file.
 pub fn believing(ca: &Path) -> anyhow::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_file_iter(ca).with_context(|| ca.display().to_string())? {
@@ -70,7 +70,7 @@ impl ServerCertVerifier for AnyCertificate {
     }
 }
 
-/// The CAs as PEM, for a client that judges them itself.
+/// The CAs as PEM, for a client that parses them itself.
 pub fn read(ca: &Path) -> anyhow::Result<Vec<u8>> {
     std::fs::read(ca).with_context(|| ca.display().to_string())
 }

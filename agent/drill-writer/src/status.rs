@@ -1,4 +1,4 @@
-//! What a running writer says of itself, over HTTP: numbers, and whether writes are steady. Judges no failover.
+//! The writer's HTTP status endpoint: its counters, and whether writes are steady.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -10,9 +10,9 @@ use tokio::time::timeout;
 
 use crate::time::Clock;
 
-/// Longer without an acknowledged write is a gap.
+/// A longer time without an acknowledged write counts as a gap.
 pub const GAP_MS: u64 = 500;
-/// Acknowledged for so long without a gap is steady.
+/// Writes are steady after this long without a gap.
 const STEADY_MS: u64 = 3_000;
 const ERROR_LEN_MAX: usize = 100;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -27,7 +27,7 @@ struct Numbers {
     last_error: Option<String>,
 }
 
-/// The numbers of a running writer.
+/// The counters of a running writer.
 pub struct Status {
     clock: Clock,
     numbers: Mutex<Numbers>,
@@ -46,7 +46,7 @@ impl Status {
         self.numbers.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Counts one answered row.
+    /// Counts the result of one write.
     pub fn count(&self, acked: bool, at: u64) {
         let mut numbers = self.numbers();
         if !acked {
@@ -82,7 +82,7 @@ impl Status {
         .to_string()
     }
 
-    /// Answers every request with the numbers, one after the other, each within half a second.
+    /// Serves requests sequentially, with a timeout for each.
     pub async fn serve(&self, listener: &TcpListener) {
         loop {
             match listener.accept().await {

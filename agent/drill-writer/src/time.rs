@@ -1,4 +1,4 @@
-//! One clock for all moments of a ledger: wall time at the start, and from then on steady, whatever the wall clock does.
+//! The clock of the write log: the wall time at startup plus the monotonic time since.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! What became of the acknowledged items, and how long there were none: the ledger against what is there.
+//! Compares the write log with the stored items, to find lost writes and gaps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,23 +12,23 @@ use crate::latency;
 use crate::ledger::{self, Entries};
 use crate::status::GAP_MS;
 
-/// Lists are cut here: the whole answer must fit into the 4 KiB that an agent passes on.
+/// Maximum list length. The result must fit into the 4 KiB that an agent forwards.
 const LIST_MAX: usize = 20;
-/// Items of a sample, in bytes.
+/// Maximum size of one page of samples, in bytes.
 const SAMPLES_LEN_MAX: usize = 3_900;
-/// Tries to read the items back, half a second apart.
+/// Attempts to read the items back, half a second apart.
 const TRIES: usize = 60;
-/// An acknowledged item that is denied is asked for again for so long before it counts as lost: S3 servers that were all
-/// killed have denied objects for some seconds that two of three drives had.
+/// How long a missing item is retried before it counts as lost. After all S3 servers are killed, they can report an object
+/// as missing for several seconds although two of three drives have it.
 const DENIED_MAX: Duration = Duration::from_secs(30);
 const BETWEEN: Duration = Duration::from_secs(3);
 
 /// Reads every item back and compares.
 ///
 /// # Errors
-/// The ledger cannot be read, or no server gives the items for half a minute.
+/// The write log cannot be read, or no server returns the items for half a minute.
 pub async fn verify(config: &Config) -> anyhow::Result<Value> {
-    // First the ledger, then the items: what is acknowledged here must be there.
+    // The log is read before the items, so every acknowledged write in it must already be stored.
     let entries = ledger::read(&config.ledger).context("cannot access the write log")?;
     if config.engine == engine::HTTP {
         return Ok(requests(&entries));
@@ -62,7 +62,7 @@ fn requests(entries: &Entries) -> Value {
     report
 }
 
-/// Acknowledged items that are not there as they were written.
+/// Acknowledged items that are missing or have another value.
 fn not_kept(entries: &Entries, present: &BTreeMap<u64, String>) -> Vec<u64> {
     let acked = entries.iter().filter(|(_, entry)| entry.acked_at().is_some());
     acked.filter(|(seq, entry)| present.get(seq) != Some(&entry.value)).map(|(seq, _)| *seq).collect()
@@ -123,10 +123,10 @@ fn compare(entries: &Entries, present: &BTreeMap<u64, String>, unavailable: &BTr
     })
 }
 
-/// Items of the ledger from `from` on: `[seq, sent_ms, answered_ms, unknown_why, endpoint]`; `next` goes on after them.
+/// Log entries starting at `from`, as `[seq, sent_ms, answered_ms, unknown_why, endpoint]`. `next` starts the next page.
 ///
 /// # Errors
-/// The ledger cannot be read.
+/// The write log cannot be read.
 pub fn samples(config: &Config, from: u64, count: usize) -> anyhow::Result<Value> {
     Ok(cut(&ledger::read(&config.ledger).context("cannot access the write log")?, from, count))
 }

@@ -1,4 +1,4 @@
-//! The writer against a real PostgreSQL of this machine's packages; skipped, loudly, where there is none.
+//! Tests the writer against a locally installed PostgreSQL. Skipped with a message if there is none.
 #![expect(clippy::unwrap_used, reason = "helpers of a test")]
 
 use std::fs;
@@ -16,7 +16,7 @@ fn server_programs() -> Option<PathBuf> {
     versions.flatten().map(|version| version.path().join("bin")).find(|bin| bin.join("initdb").exists())
 }
 
-/// A server on a free port, as the user that the package made; gone with this value.
+/// A server on a free port, run as the package's user and killed on drop.
 struct Server {
     dir: tempfile::TempDir,
     programs: PathBuf,
@@ -60,7 +60,7 @@ impl Server {
         }
     }
 
-    /// Dies with everything it had in memory.
+    /// Kills the server without a clean shutdown.
     fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             let _ = process.kill();
@@ -124,7 +124,7 @@ fn acknowledged_rows_survive_a_crash_and_a_missing_one_is_found() {
     assert!(result["acked"].as_u64().unwrap() > 100, "{result}");
     assert_eq!(result["lost"], 0, "{result}");
     assert!(result["gap_count"].as_u64().unwrap() >= 1, "{result}");
-    // What the ledger says was acknowledged and is not there must be told.
+    // A write that is logged as acknowledged but is missing must be reported.
     let forged = "{\"sent\":{\"seq\":900000,\"key\":\"k\",\"value\":\"h\",\"endpoint\":\"e\",\"at\":1}}\n\
                   {\"answer\":{\"seq\":900000,\"at\":2,\"unknown\":null}}\n";
     let before = fs::read_to_string(&ledger).unwrap();

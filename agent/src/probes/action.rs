@@ -9,19 +9,19 @@ use crate::container::runtime::ContainerRuntime;
 use crate::probes::request::{self, deadline, etcd};
 use crate::shared::target::Target;
 
-/// Why something was not done.
+/// Why an action did not complete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NotDone {
-    /// A guard did not hold; nothing was tried.
+    /// A guard failed, so nothing was attempted.
     Refused(String),
     /// Tried and failed, or its effect is not known.
     Failed(String),
 }
 
-/// Asks the action's guard, then acts; the answer.
+/// Checks the action's guard, then runs the action and returns its response.
 ///
 /// # Errors
-/// The guard does not hold, or it failed or took too long.
+/// The guard failed, or the action failed or timed out.
 pub async fn action(
     runtime: &dyn ContainerRuntime,
     target: &Target,
@@ -33,10 +33,10 @@ pub async fn action(
     perform(runtime, target, &spec.run, deadline(spec.timeout_ms)).await.map_err(NotDone::Failed)
 }
 
-/// Hands over: with the guard, unless it is to be done anyway. Only after a confirmed stop.
+/// Releases a member's role. Call it only after a confirmed stop. `anyway` skips the guard.
 ///
 /// # Errors
-/// The guard does not hold, or it failed.
+/// The guard or the release failed.
 pub async fn release(
     runtime: &dyn ContainerRuntime,
     target: &Target,
@@ -54,7 +54,7 @@ pub async fn release(
     tokio::time::timeout(limit, both).await.map_err(late)?
 }
 
-/// Acts; the answer.
+/// Runs an action and returns its response.
 ///
 /// # Errors
 /// It failed or took longer than `limit`.

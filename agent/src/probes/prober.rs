@@ -22,7 +22,7 @@ use crate::shared::Shared;
 
 /// Shortest interval that a plan can ask for.
 const SHORTEST: Duration = Duration::from_millis(100);
-/// Between two questions for the system id.
+/// Interval between queries of the system id.
 const SYSTEM_ID_PERIOD: Duration = Duration::from_secs(10);
 /// Longest sleep, so that new members are noticed.
 const LOOK: Duration = Duration::from_millis(250);
@@ -33,7 +33,7 @@ const FREQUENT: Duration = Duration::from_secs(1);
 /// Longest system id.
 const SYSTEM_ID_MAX: usize = 128;
 
-/// Which question: a named probe, or the system id.
+/// Identifies a check: a named probe, or the system id if the name is `None`.
 type Key = (MemberId, Option<String>);
 
 #[derive(Clone)]
@@ -159,7 +159,7 @@ async fn question(shared: &Arc<Shared>, due: Due, origin: Instant, started: Inst
     (due.key, again.max(Instant::now()))
 }
 
-/// Questions to every member that runs.
+/// The checks of all running members.
 fn checks(plan: &HostPlan, running: &[MemberId]) -> Vec<Due> {
     let mut due = Vec::new();
     for member in plan.members.iter().filter(|member| running.contains(&member.member)) {
@@ -198,7 +198,7 @@ pub(super) async fn keep(shared: &Shared, member: MemberId, name: &str, answer: 
         if result.answer.ok {
             state.missed.remove(&key);
         } else if worked && state.missed.insert(key.clone()) {
-            // One miss is noise: the next one counts. A container that stops is a fact, and told at once.
+            // A single failure is ignored. A container exit is reported separately, without this delay.
             return;
         }
         let answer = result.answer.clone();
@@ -243,7 +243,7 @@ async fn system_id(shared: &Shared, member: MemberId, answer: &Answer) {
     shared.changed.notify_one();
 }
 
-/// The first text of a row, or the whole answer.
+/// Extracts the system id: the first column of a row, or else the entire response.
 fn read_system_id(answer: &Answer) -> Option<String> {
     if !answer.ok {
         return None;

@@ -12,9 +12,9 @@ use tokio::sync::Notify;
 use crate::container::image_contents::Contents;
 use crate::container::image_names::listed;
 
-/// Offers that wait; others are made again by the coordinator.
+/// Maximum number of queued offers. The coordinator repeats those that are dropped.
 const OFFERS_MAX: usize = 16;
-/// So old the leader's word may be: it says it with each beat.
+/// How long the leader's status stays valid. Every heartbeat acknowledgement repeats it.
 const HEARD: Duration = Duration::from_secs(5);
 /// So old its list of images may be: it comes at least once a minute, and with the first beat of each session.
 const LISTED: Duration = Duration::from_secs(300);
@@ -29,7 +29,7 @@ struct Papers {
     quiet: bool,
     held: Option<Vec<HeldImage>>,
     needed: Vec<String>,
-    /// When the leader said last what the platform needs.
+    /// When the leader last listed the images that the platform needs.
     listed: Option<Instant>,
     /// By local tag: how far a pull is, or why it failed.
     progress: BTreeMap<String, String>,
@@ -37,11 +37,10 @@ struct Papers {
     pulls: BTreeMap<String, Option<Instant>>,
 }
 
-/// The desk.
 #[derive(Default)]
 pub struct ImageMailbox {
     papers: Mutex<Papers>,
-    /// Rung when there is an offer.
+    /// Wakes the image manager.
     pub bell: Notify,
     /// An image has been removed since the last check.
     pub removed: AtomicBool,
@@ -56,7 +55,7 @@ impl ImageMailbox {
         self.papers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The leader offers an image. One that is beyond the limits is not believed.
+    /// Queues an offer from the leader, unless it is invalid or the queue is full.
     pub fn offer(&self, mut offer: ImageOffer) {
         let within = is_digest(&offer.sha256)
             && (1..=IMAGE_MAX).contains(&offer.size)
@@ -67,7 +66,7 @@ impl ImageMailbox {
         if !within || papers.offers.len() >= OFFERS_MAX {
             return;
         }
-        // Archives of other programs have other words for the same name.
+        // Archives from other tools may spell the same reference differently.
         offer.names = offer.names.iter().map(|name| listed(name)).collect();
         papers.offers.insert(offer.sha256.clone(), offer);
         drop(papers);
@@ -135,13 +134,13 @@ impl ImageMailbox {
         self.papers().progress.clone()
     }
 
-    /// The leader says whether an operation runs.
+    /// Records the leader's status. `quiet` means that no operation is running.
     pub fn leader_says(&self, quiet: bool) {
         let mut papers = self.papers();
         (papers.heard, papers.quiet) = (Some(Instant::now()), quiet);
     }
 
-    /// The leader says which images the platform needs, on whatever host; nothing = it does not say it this time.
+    /// Records the images that any host of the platform needs. An empty list means that the leader sent none this time.
     pub fn leader_needs(&self, images: Vec<String>) {
         if !images.is_empty() {
             let mut papers = self.papers();
@@ -170,7 +169,7 @@ impl ImageMailbox {
         listed && papers.heard.is_some_and(|at| at.elapsed() < HEARD)
     }
 
-    /// Notes which images are here; whether that is news.
+    /// Records the images on this host. Returns whether they changed.
     #[must_use]
     pub fn hold(&self, held: Vec<HeldImage>) -> bool {
         let mut papers = self.papers();
@@ -179,7 +178,7 @@ impl ImageMailbox {
         news
     }
 
-    /// Which images are here.
+    /// The images on this host; `None` before the first inventory.
     #[must_use]
     pub fn held(&self) -> Option<Vec<HeldImage>> {
         self.papers().held.clone()

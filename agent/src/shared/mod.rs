@@ -56,10 +56,10 @@ use crate::state::store::Store;
 use crate::storage::files::Files;
 use crate::storage::volumes::Volumes;
 
-/// Conditions of one host; more would be noise.
+/// Maximum number of conditions in a report.
 const CONDITIONS_MAX: usize = 100;
 
-/// Between two looks at whether a drill silences this agent.
+/// Interval of the check whether a drill suspends this agent's session.
 const SILENCE_LOOK: Duration = Duration::from_millis(100);
 
 /// The agent counts as connected for so long after an acknowledged heartbeat.
@@ -68,18 +68,15 @@ const CONNECTED_FOR: Millis = Millis::seconds(3);
 /// Why a plan update had no effect.
 #[derive(Debug, thiserror::Error)]
 pub enum UpdateError {
-    /// The plan.
     #[error(transparent)]
     Refused(#[from] PlanRefused),
-    /// The disk.
     #[error("cannot store the plan: {0}")]
     Store(#[from] StateError),
-    /// The secrets.
     #[error("cannot store secrets: {0}")]
     Secrets(#[from] SecretsError),
 }
 
-/// Wall time at the start, moved on by the monotonic clock: a clock that is set later moves no deadline.
+/// The wall time at startup plus the monotonic time since, so that setting the system clock moves no deadline.
 #[derive(Debug)]
 pub struct Steady {
     clock: SharedClock,
@@ -87,27 +84,23 @@ pub struct Steady {
 }
 
 impl Steady {
-    /// From now on.
     #[must_use]
     pub fn new(clock: SharedClock) -> Self {
         let offset_ms = clock.now_ms().saturating_sub(Millis::from(clock.monotonic()).0);
         Self { clock, offset_ms }
     }
 
-    /// Now.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         Timestamp(self.offset_ms).after(self.clock.monotonic().into())
     }
 }
 
-/// Everything known at the moment.
+/// The agent's mutable state, behind one lock.
 pub struct State {
-    /// Ledger and memory.
     pub host: Host,
-    /// The last confirmed list; kept while the engine is silent, so that probes go on.
+    /// The last container listing. It is kept while Docker is unresponsive, so that probes continue.
     pub seen: Vec<ContainerStatus>,
-    /// The engine.
     pub engine: EngineStatus,
     /// Gates of the last round.
     pub gates: Gates,
@@ -115,19 +108,17 @@ pub struct State {
     pub steps: Vec<Step>,
     /// Last results by member and probe.
     pub probes: BTreeMap<(MemberId, String), ProbeResult>,
-    /// Probes that failed once after they had worked: the last good answer still counts.
+    /// Probes that have failed once since a success. Their last successful result is still reported.
     pub missed: BTreeSet<(MemberId, String)>,
-    /// Running members whose engine told another system id than their data had, and what is said of it.
+    /// The conditions of running members whose system id differs from the one recorded for their data.
     pub exchanged: BTreeMap<MemberId, Condition>,
-    /// Secrets.
     pub secrets: Arc<SecretMap>,
-    /// Conditions by who says them.
+    /// Conditions by reporting task.
     pub conditions: BTreeMap<&'static str, Vec<Condition>>,
-    /// What the network task last brought about, and what was wrong then.
+    /// The last applied network plan, and the problems that remained.
     pub network: Option<(HostNetwork, Vec<Problem>)>,
-    /// The host.
     pub facts: HostFacts,
-    /// The way to the other hosts, as measured last.
+    /// The last measurements of the links to other hosts.
     pub links: Option<Links>,
     /// The links that are not known to be clean, with their lasting packet loss in percent.
     pub packet_loss: BTreeMap<HostId, u32>,
@@ -141,88 +132,83 @@ pub struct State {
     pub frozen_until: BTreeMap<String, std::time::Instant>,
     /// The leases that the kernel enforces.
     pub leases: BTreeMap<MemberId, Lease>,
-    /// Members with a task under way.
+    /// Members with a task in progress.
     pub tasks_under_way: BTreeSet<MemberId>,
-    /// Containers that the engine is starting, with their members; one that was just made is in no list yet.
+    /// The members of containers that Docker is starting. A new container is not in `seen` yet.
     pub starting: BTreeMap<String, MemberId>,
-    /// Deaths heard of and steps ended so far. A look at the engine that began before the last of them is old: what it
-    /// shows as stopped may have been started since, and the other way round.
+    /// Counts container exits and finished steps. A listing that started before the last of them is stale: a container that
+    /// it shows as stopped may be running, and vice versa.
     pub turns: u64,
-    /// The turn at which the last whole look at the engine began; absent = none since it answers.
+    /// The value of `turns` when the last complete listing started. `None` until one succeeds, and after a failure.
     pub looked: Option<u64>,
-    /// The turn at which the last step of a member ended: until a look began after it, nobody knows what it has.
+    /// The value of `turns` when each member's last step ended. Its state is unknown until a later listing.
     pub acted: BTreeMap<MemberId, u64>,
-    /// The ledger on disk is the ledger here.
+    /// False while a change to the persistent state still has to be saved.
     pub data_written: bool,
 }
 
-/// The parts of one agent.
+/// The state and resources that the agent's tasks share.
 pub struct Shared {
-    /// Who we are.
     pub host: HostId,
     /// The platform's id.
     pub platform: String,
-    /// This run.
+    /// Identifies this run of the agent.
     pub boot: BootId,
-    /// The engine.
     pub runtime: Arc<dyn ContainerRuntime>,
     /// Rendered files.
     pub files: Files,
     /// Data directories.
     pub volumes: Volumes,
-    /// Time.
     pub clock: Steady,
-    /// Rung when the worker should look again.
+    /// Wakes the worker.
     pub wake: Notify,
-    /// Rung when a network of ours may have gone, or the plan asks for another one.
+    /// Notified when a network may have been removed, or the plan changes the network.
     pub network_wake: Notify,
-    /// Rung when the leader says of other hosts that they are down.
+    /// Notified when the leader sends its list of down hosts.
     pub down_wake: Notify,
     /// Which other hosts do not respond to ping.
     pub peers: Peers,
-    /// Rung when a drill's fault has begun.
+    /// Notified when a drill's fault starts.
     pub fault_wake: Notify,
-    /// Rung when the engine is told to start a container.
+    /// Notified when Docker is asked to start a container.
     pub start_wake: Notify,
-    /// Images that are offered, and those that are here.
     pub images: ImageMailbox,
     /// How far the members' logs have been sent.
     pub logs: LogProgress,
     /// The spans of this agent.
     pub traces: Recorder,
-    /// Rung when the report may have changed.
+    /// Notified when the report may have changed.
     pub changed: Notify,
-    /// Connections to a stopped member that hands over are refused by this host's packet filter.
+    /// Whether the firewall rejects connections to a stopped member that releases its role.
     pub refuse_gone: AtomicBool,
-    /// The leader says that another machine has this host's key and its session.
+    /// Whether the leader rejects this machine because another one holds a session with the same key.
     pub turned_away: watch::Sender<bool>,
     /// The host plan, for tasks that wait for the next one.
     pub plans: watch::Sender<Option<Arc<HostPlan>>>,
     /// When the leader last acknowledged a heartbeat, by [`Self::clock`].
     acknowledged: AtomicU64,
-    /// Where all of it is stored.
+    /// The state directory.
     dir: PathBuf,
     store: Store,
     secret_store: SecretStore,
     state: Mutex<State>,
     resets: Mutex<Tracker>,
-    // One writer at a time, so that an older ledger never replaces a newer one.
+    // Serializes writes, so that older state never overwrites newer state.
     writing: tokio::sync::Mutex<()>,
 }
 
-/// Who this agent is.
+/// The identity of this agent process.
 #[derive(Debug, Clone)]
 pub struct Ours {
-    /// The host.
     pub host: HostId,
     /// The platform's id.
     pub platform: String,
-    /// This run.
+    /// Identifies this run of the agent.
     pub boot: BootId,
 }
 
 impl State {
-    /// Members of which a step ended since the last look began: that one may show them as they were.
+    /// Members for which the last listing may be stale, because a step ended after it started.
     pub fn unsure(&self) -> impl Iterator<Item = MemberId> + '_ {
         let late = |(_, turn): &(&MemberId, &u64)| self.looked.is_none_or(|looked| looked < **turn);
         self.acted.iter().filter(late).map(|(member, _)| *member)
@@ -238,7 +224,7 @@ impl State {
         reports
     }
 
-    /// The plan asks for the same network as the one before, which was brought about with nothing wrong.
+    /// Whether the plan's network is unchanged and was applied without a problem.
     fn network_stays(&self, before: Option<&HostPlan>) -> bool {
         let wanted = self.host.plan().map(|plan| &plan.network);
         let same_exits = self.host.plan().map(egress::let_out) == before.map(egress::let_out);
@@ -248,10 +234,10 @@ impl State {
 }
 
 impl Shared {
-    /// Reads what is stored under `state` and interrupts what an earlier agent had begun.
+    /// Loads the state directory, and marks the unfinished tasks of the previous run as interrupted.
     ///
     /// # Errors
-    /// Something stored cannot be read: it is never replaced by nothing.
+    /// A stored file cannot be read. It is never treated as empty.
     pub fn open(
         ours: Ours,
         state: &Path,
@@ -265,7 +251,7 @@ impl Shared {
         let mut host = Host { ledger: store.load()?, ..Host::default() };
         host.ledger.resume(clock.now());
         resume_faults(&mut host, clock.now());
-        // A disk without room: what runs is cared for all the same, and nothing is begun that could not be written down.
+        // On a full disk the agent still supervises running members, but starts nothing that it cannot record.
         let written = store.save_ledger(&host.ledger);
         if let Err(error) = &written {
             tracing::error!(%error, "cannot write the agent state");
@@ -331,7 +317,7 @@ impl Shared {
         }))
     }
 
-    /// All that is known. Never held across an await.
+    /// Locks the state. The guard must not be held across an await.
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -357,7 +343,7 @@ impl Shared {
         self.clock.now().since(Timestamp(self.acknowledged.load(Ordering::Relaxed))) < CONNECTED_FOR
     }
 
-    /// Waits until a drill makes this agent silent, or until it may speak.
+    /// Waits until a drill suspends this agent's session or, if `silent` is false, until none does.
     pub async fn until_silent(&self, silent: bool) {
         let mut plans = self.plans.subscribe();
         while self.is_silenced() != silent {
@@ -388,12 +374,12 @@ impl Shared {
         state.host.ledger.faults.iter().any(|fault| fault.silences(now, tasks))
     }
 
-    /// Says whether this machine is turned away; only news wakes anybody.
+    /// Records whether the leader rejects this machine as a duplicate. Only a change wakes the subscribers.
     pub fn turn_away(&self, away: bool) {
         self.turned_away.send_if_modified(|known| std::mem::replace(known, away) != away);
     }
 
-    /// What is known of dark hosts. Never held across an await.
+    /// Locks the tracker of down hosts. The guard must not be held across an await.
     pub fn resets(&self) -> MutexGuard<'_, Tracker> {
         self.resets.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -405,7 +391,7 @@ impl Shared {
         self.down_wake.notify_one();
     }
 
-    /// Keeps, unread, what a rebuild of the control plane would need.
+    /// Stores the recovery copy of the platform state, without interpreting it.
     ///
     /// # Errors
     /// It cannot be stored.
@@ -421,16 +407,16 @@ impl Shared {
     /// # Errors
     /// Something stored cannot be read.
     pub async fn bundle(&self) -> anyhow::Result<Secret<Vec<u8>>> {
-        // Plan and secrets of one moment.
+        // The lock keeps the plan and the secrets consistent.
         let _writing = self.writing.lock().await;
         let dir = self.dir.clone();
         simulated::blocking(move || bundle::read(&dir).map(|found| found.encode())).await?
     }
 
-    /// Takes a plan with its secrets: stored first, acted on afterwards.
+    /// Accepts a plan with its secrets. Both are stored before they take effect.
     ///
     /// # Errors
-    /// It is not for us, old, or cannot be stored; then everything stays as it was.
+    /// The plan is foreign or outdated, or cannot be stored. The current plan stays in effect.
     pub async fn accept(&self, plan: HostPlan, secrets: SecretMap) -> Result<Accepted, UpdateError> {
         let _writing = self.writing.lock().await;
         let mut trial = self.state().host.ledger.clone();
@@ -443,20 +429,20 @@ impl Shared {
             let condition = Condition { code: "foreign-plan".to_owned(), text: error.to_string() };
             self.say("plan", vec![condition]);
         })?;
-        // A plan that may only add leaves members alone that it does not name: they need what they had.
+        // An additive plan keeps the members that it omits, and they still need their secrets.
         let mut secrets = secrets;
         if plan.additive_only {
             for (name, value) in self.state().secrets.iter() {
                 secrets.entry(name.clone()).or_insert_with(|| value.clone());
             }
         }
-        // Until the plan is stored the one before counts, after a restart too: what it asked for must not be done a second time.
+        // Keep the task records: a restart before the plan is stored loads the old plan, whose tasks must not run twice.
         trial.tasks = begun;
-        // A secret may be new under an unchanged plan: its text names the secret, not its value.
+        // Secrets can change under the same plan, which contains only their names.
         simulated::in_place(|| {
             self.secret_store.store(&secrets)?;
             if let Some(taken) = trial.plan.as_ref().filter(|_| accepted == Accepted::Newer) {
-                // First, since it says how the plan came.
+                // Saved first, because it records the plan's original hash and the accepting version.
                 self.store.save_ledger(&trial)?;
                 self.store.save_plan(taken)?;
             }
@@ -481,7 +467,7 @@ impl Shared {
         Ok(accepted)
     }
 
-    /// Id of the platform whose containers are here: the one before, while members of it run on.
+    /// The platform whose containers the agent manages. After an adoption, it is the former one while that has members here.
     #[must_use]
     pub fn acting_platform(&self) -> String {
         let state = self.state();
@@ -489,7 +475,7 @@ impl Shared {
         former.map_or_else(|| self.platform.clone(), |plan| plan.platform.clone())
     }
 
-    /// The generation of this platform's plan that is acted on; zero = none yet.
+    /// The generation of the current plan; zero until this platform has sent one.
     #[must_use]
     pub fn generation(&self) -> Generation {
         let state = self.state();
@@ -499,10 +485,10 @@ impl Shared {
         }
     }
 
-    /// Writes the ledger as it is now.
+    /// Saves the persistent state.
     ///
     /// # Errors
-    /// It cannot be written: what was to be done must not be done.
+    /// The write failed. The caller must not perform the action that it wanted to record.
     pub async fn persist(&self) -> Result<(), String> {
         let _writing = self.writing.lock().await;
         let ledger = self.state().host.ledger.clone();
@@ -526,7 +512,7 @@ impl Shared {
         }
     }
 
-    /// Says, in the name of one part of the agent, what an operator should know now.
+    /// Replaces the conditions that the task `who` reports.
     pub fn say(&self, who: &'static str, conditions: Vec<Condition>) {
         let mut state = self.state();
         if state.conditions.get(who).is_none_or(|said| *said != conditions) {
@@ -536,7 +522,7 @@ impl Shared {
         }
     }
 
-    /// Where a member's things are.
+    /// A member's directories on the host.
     #[must_use]
     pub fn places(&self, member: MemberId) -> Places {
         Places { files: self.files.of(member), data: self.volumes.of(member) }
@@ -566,7 +552,7 @@ impl Shared {
         Some((plan, state.host.member(member)?.clone()))
     }
 
-    /// For questions about a member.
+    /// The address, container and secrets for a member's probes and actions.
     #[must_use]
     pub fn target(&self, member: MemberId) -> Target {
         let state = self.state();
@@ -584,8 +570,8 @@ impl Shared {
     #[must_use]
     pub fn report(&self) -> Report {
         let state = self.state();
-        // Safety: what was seen before a step ended may show what that step started as stopped, and an agent that has not
-        // looked yet as having nothing: a coordinator would take either for a confirmed stop.
+        // A stale listing can show a started member as stopped, and before the first listing all members appear absent. The
+        // coordinator would take either as a confirmed stop.
         let busy = state.host.busy.iter().copied().chain(state.unsure()).collect();
         let facts = Facts { busy: &busy, ..state.host.facts(&state.gates) };
         let probes = |member: MemberId| -> Vec<ProbeResult> {
@@ -594,7 +580,7 @@ impl Shared {
         };
         let looked = state.engine.answering && state.looked.is_some();
         let seen = looked.then_some(state.seen.as_slice());
-        // Numbers of members mean nothing to another platform: of those found here only the condition tells.
+        // Member ids are specific to a platform, so those of a former one are reported only as a condition.
         let ours = state.host.plan().filter(|plan| plan.platform == self.platform);
         let members = ours.map(|plan| status(plan, seen, &facts, &state.steps, &probes));
         let said = state.conditions.values().flatten().chain(state.exchanged.values());
@@ -603,7 +589,7 @@ impl Shared {
         Report {
             boot: self.boot.clone(),
             generation: ours.map(|plan| plan.generation).unwrap_or_default(),
-            // Safety: an engine that answers, and nobody in the list, would be the word that all of them are gone.
+            // A responsive Docker with an empty list would mean that all members are gone.
             engine: EngineStatus { answering: looked, ..state.engine.clone() },
             facts: state.facts.clone(),
             members: members.unwrap_or_default(),
@@ -616,7 +602,7 @@ impl Shared {
     }
 }
 
-/// What runs here and belongs to the platform before.
+/// The condition that lists the members of the former platform.
 fn found_members(plan: &HostPlan) -> Condition {
     let slots: Vec<String> = plan.members.iter().map(|member| member.slot.to_string()).collect();
     let text = format!(
@@ -629,7 +615,7 @@ fn found_members(plan: &HostPlan) -> Condition {
     Condition { code: FOUND_MEMBERS.to_owned(), text }
 }
 
-/// Faults of an earlier agent go on, before anything is started. None lasts longer than it could: clocks are set.
+/// Restores the previous run's faults before any member starts. Their end is capped, because the clock may have been set.
 fn resume_faults(host: &mut Host, now: Timestamp) {
     let latest = now.after(LASTS_MAX);
     for fault in &mut host.ledger.faults {
@@ -642,7 +628,7 @@ fn resume_faults(host: &mut Host, now: Timestamp) {
     }
 }
 
-/// Waits at most this long, less if `wake` rings.
+/// Sleeps for `span`, or until `wake` is notified.
 pub(crate) async fn pause(span: Duration, wake: &Notify) {
     tokio::select! {
         () = tokio::time::sleep(span) => {}

@@ -11,10 +11,10 @@ use tonic::transport::Channel;
 use crate::shared::handshake::hello;
 use crate::state::identity_dir::Link;
 
-/// To the coordinator that led last.
+/// Connects to the last known leader.
 ///
 /// # Errors
-/// It does not answer.
+/// No coordinator responds.
 pub async fn open(link: &Link) -> Result<AgentsClient<Channel>, Status> {
     let tls = link.tls.client_config().map_err(|error| Status::internal(error.to_string()))?;
     let channel = dial::channel(Arc::clone(&link.endpoints), tls);

@@ -34,7 +34,7 @@ impl Target {
         Ok(SocketAddr::new(IpAddr::V4(address), port))
     }
 
-    /// What a secret was before, while a server may not have been given the present one yet.
+    /// A secret's previous value, which a server may still expect during a rotation.
     pub(crate) fn previous(&self, name: &str) -> Option<&Secret<Vec<u8>>> {
         self.secrets.get(&previous_secret(name))
     }

@@ -14,7 +14,7 @@ use crate::state::identity_dir::IdentityDir;
 use crate::state::secrets::SecretStore;
 use crate::state::store::Store;
 
-/// Writes the file; a line about what is in it.
+/// Writes the bundle to `out` and returns a one-line summary.
 ///
 /// # Errors
 /// The host has not joined, something stored cannot be read, or the file exists or cannot be written.
@@ -39,7 +39,7 @@ pub fn write(state: &Path, out: &Path) -> anyhow::Result<String> {
     ))
 }
 
-/// What is in it.
+/// Builds the bundle from the state directory.
 ///
 /// # Errors
 /// The host has not joined, or something stored cannot be read.

@@ -6,38 +6,35 @@ use muster_model::plan::{Partition, Task, TaskKind};
 use muster_model::time::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Longest time that a fault may last, whatever it was asked for and whatever a clock says afterwards.
+/// The maximum duration of a fault, regardless of the request and of clock changes.
 pub const LASTS_MAX: Millis = Millis(600_000);
 
-/// A fault under way.
+/// A fault that has not been reverted yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveFault {
-    /// When it began.
     pub since: Timestamp,
-    /// When it is undone.
+    /// When it is reverted.
     pub until: Timestamp,
-    /// What it is.
     pub what: FaultKind,
 }
 
-/// What a fault is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultKind {
-    /// All processes of a container stand still.
+    /// All processes of a container are suspended.
     Frozen {
-        /// The switch that lets them go on.
+        /// The cgroup's freezer control file.
         switch: PathBuf,
     },
-    /// Nothing of this host answers: members are killed and cut off, the agent is silent.
+    /// An emulated power loss: members are killed and isolated, and the agent suspends its session.
     Dark,
     /// The host is partitioned. The rules expire in the kernel, so the agent only removes their table.
     Partition(Partition),
 }
 
 impl ActiveFault {
-    /// The agent says nothing. Not before its answer has arrived, however long the kills take: until then the fault is among the
-    /// `tasks` of its plan.
+    /// Whether the fault suspends the session. That waits until the task has left the plan's `tasks`, which shows that the
+    /// coordinator has its result.
     #[must_use]
     pub fn silences(&self, now: Timestamp, tasks: &[Task]) -> bool {
         self.what == FaultKind::Dark && !kills_host(tasks) && (self.since..self.until).contains(&now)
@@ -71,7 +68,7 @@ mod tests {
         assert!(!frozen.silences(Timestamp(10_000), &[]));
     }
 
-    /// On a busy host the kills took more than the second that was given to them, and the drill waited for its answer in vain.
+    /// On a busy host the kills can outlast a fixed delay, and the drill would never receive the result.
     #[test]
     fn it_speaks_until_its_answer_has_arrived() {
         let task = |what| Task { id: TaskId(1), member: MemberId(1), guard: None, what, timeout_ms: 30_000 };

@@ -24,51 +24,44 @@ pub struct Record {
     pub format: u32,
     /// The platform's random id.
     pub platform_id: String,
-    /// The platform's name.
     pub platform_name: String,
-    /// This host.
     pub host: HostId,
-    /// Its name.
     pub name: Name,
-    /// All coordinators known: address and digest of the key.
     pub coordinators: Vec<Coordinator>,
-    /// Joined with `--adopt`; said at each session until a plan was accepted.
+    /// The host joined with `--adopt`. Sent with each session until a plan is accepted.
     #[serde(default)]
     pub adopted: bool,
 }
 
-/// A coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coordinator {
     /// `host:port`.
     pub address: String,
-    /// Digest of its key; absent = learned from an acknowledgement only.
+    /// The digest of its key. `None` if the coordinator is known only from a heartbeat acknowledgement.
     #[serde(default)]
     pub key: Option<KeyDigest>,
 }
 
-/// The directory.
+/// The directory with the host's key, certificates and record.
 #[derive(Debug, Clone)]
 pub struct IdentityDir {
     path: PathBuf,
 }
 
-/// Everything for talking to coordinators.
+/// The endpoints and credentials for connecting to coordinators.
 pub struct Link {
-    /// Where they are.
     pub endpoints: Arc<Endpoints>,
-    /// How to talk to them.
     pub tls: Tls,
-    /// Mark of the CAs that the leader trusts; empty = it has not said.
+    /// Identifies the set of CAs that the leader trusts; empty until the leader sends it.
     ca: Mutex<String>,
     /// Where changes are written.
     pub dir: IdentityDir,
-    /// Who we are.
+    /// The host's name.
     pub name: Name,
 }
 
 impl IdentityDir {
-    /// Under the state directory.
+    /// `state` is the agent's state directory.
     #[must_use]
     pub fn new(state: &Path) -> Self {
         Self { path: state.join("identity") }
@@ -83,18 +76,18 @@ impl IdentityDir {
     /// The host's key.
     ///
     /// # Errors
-    /// It is missing, exposed or damaged.
+    /// The file is missing, damaged, or accessible to other users.
     pub fn key(&self) -> anyhow::Result<NodeKey> {
         Ok(NodeKey::load(&self.path.join("key.pem"))?)
     }
 
-    /// Where the CA's certificate is.
+    /// The path of the CA certificate.
     #[must_use]
     pub fn ca_file(&self) -> PathBuf {
         self.path.join("ca.pem")
     }
 
-    /// Who this host is.
+    /// Reads `host.json`.
     ///
     /// # Errors
     /// The file is missing or damaged.
@@ -111,7 +104,7 @@ impl IdentityDir {
         Ok(record)
     }
 
-    /// Makes the directory as a whole; an older one is kept as `identity.before`.
+    /// Creates the directory atomically. An existing one is kept as `identity.before`.
     ///
     /// # Errors
     /// It cannot be written; then nothing has changed.
@@ -160,7 +153,7 @@ impl IdentityDir {
         state_dir::write_atomic(&path, &text, PRIVATE)
     }
 
-    /// Ready to talk.
+    /// Loads the credentials and endpoints.
     ///
     /// # Errors
     /// Something in the directory is missing or damaged.
@@ -180,7 +173,7 @@ impl IdentityDir {
 }
 
 impl Link {
-    /// The leader said which CAs it trusts.
+    /// Records which CAs the leader trusts.
     pub fn ca_says(&self, mark: &str) {
         let mut known = self.ca.lock().unwrap_or_else(PoisonError::into_inner);
         if *known != mark {
@@ -188,14 +181,14 @@ impl Link {
         }
     }
 
-    /// The platform's CAs are others than those that this host trusts and has its certificate of.
+    /// Whether the leader's CAs differ from those of this host's credentials.
     #[must_use]
     pub fn ca_changed(&self) -> bool {
         let said = self.ca.lock().unwrap_or_else(PoisonError::into_inner).clone();
         !said.is_empty() && self.tls.credentials().is_some_and(|own| own.ca() != said)
     }
 
-    /// Takes over where the coordinators are, as one of them says; what is known of their keys stays.
+    /// Replaces the list of coordinators. A known key is kept if the new entry has none.
     ///
     /// # Errors
     /// The record cannot be read or written.
@@ -229,7 +222,7 @@ impl Link {
         Ok(())
     }
 
-    /// A plan of the new platform was accepted: the host is adopted.
+    /// Clears the adoption flag, once a plan of the new platform has been accepted.
     ///
     /// # Errors
     /// The record cannot be read or written.
@@ -257,7 +250,7 @@ pub fn mesh_key(state: &Path) -> anyhow::Result<String> {
         .ok_or_else(|| anyhow::anyhow!("{} does not contain a WireGuard key", path.display()))
 }
 
-/// Where the host's WireGuard key is.
+/// The path of the host's WireGuard key.
 #[must_use]
 pub fn mesh_key_path(state: &Path) -> PathBuf {
     state.join("wg.key")

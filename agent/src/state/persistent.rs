@@ -15,96 +15,87 @@ use crate::state::faults::ActiveFault;
 use crate::state::runs::RunRecord;
 use crate::storage::known_volumes::KnownVolumes;
 
-/// Of this program.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Facts that outlive the agent.
+/// The state that survives an agent restart.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct PersistentState {
-    /// The plan acted on. Shared: each step and each look needs it, and it can be large.
+    /// The current plan. It is shared because it can be large and every round and step needs it.
     #[serde(skip)]
     pub plan: Option<Arc<HostPlan>>,
-    /// No coordinator said yet, since this agent began, that the plan is the newest one. Whoever puts back an older state
-    /// directory gives it an older plan, too.
+    /// No coordinator has confirmed the plan since this agent started. It may be outdated, for example in a restored state
+    /// directory.
     #[serde(skip)]
     pub unconfirmed: bool,
-    /// Hash of that plan as it came, if members that it does not name were added to it.
+    /// The hash of an additive plan as received, before the omitted members were merged into it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offered: Option<String>,
-    /// Version of the program that took the plan.
+    /// The agent version that accepted the plan.
     #[serde(default)]
     pub taken_by: String,
     /// Members that were started at least once.
     #[serde(default)]
     pub started: BTreeSet<MemberId>,
-    /// Members whose first start succeeded: its variant of the command is never used again.
+    /// Members whose first start succeeded. Their first-start command is never used again.
     #[serde(default)]
     pub first_done: BTreeSet<MemberId>,
     /// Members with data directories here.
     #[serde(default)]
     pub volumes: BTreeMap<MemberId, KnownVolumes>,
-    /// Tasks that were begun.
+    /// Tasks that were started.
     #[serde(default)]
     pub tasks: BTreeMap<TaskId, TaskRecord>,
     /// The latest run of each member that runs once.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub runs: BTreeMap<MemberId, RunRecord>,
-    /// Drills' faults that are to be undone.
+    /// Drill faults that must be reverted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<ActiveFault>,
 }
 
-/// A task that was begun. Written before anything is done.
+/// The record of a task. It is saved before the task runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskRecord {
-    /// Begun, no answer yet.
     Started,
-    /// Answered.
     Answered(TaskAnswer),
 }
 
 /// Why a plan was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanRefused {
-    /// For another host.
+    /// The plan is for another host.
     #[error("plan is for a different host ({0})")]
     OtherHost(HostId),
-    /// Of another platform.
+    /// The plan is from another platform.
     #[error("plan is for platform {theirs}, but this host belongs to {ours}")]
     OtherPlatform {
-        /// Ours.
         ours: String,
-        /// The plan's.
         theirs: String,
     },
-    /// Members of the platform before run here: nothing may be started beside them, and nothing stops them.
+    /// Members of the former platform run here. They are not stopped, and nothing may start beside them.
     #[error("this host still runs members of platform {0}, so it rejects plans from another platform")]
     Found(String),
-    /// Older than the present one.
+    /// The plan is older than the current one.
     #[error("plan {offered} is older than {present}")]
     Older {
-        /// What came.
         offered: Generation,
-        /// What we have.
         present: Generation,
     },
-    /// Same generation, other content: two coordinators think they lead, or one is wrong.
+    /// The same generation has different content: two coordinators act as leader, or one is faulty.
     #[error("plan {0} was received twice with different content")]
     OtherContent(Generation),
 }
 
-/// What an accepted plan means for what was there.
+/// How an accepted plan relates to the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Accepted {
-    /// The plan that we have already.
     Same,
-    /// A newer one.
     Newer,
 }
 
 impl PersistentState {
-    /// Takes a plan if it is for us and newer; nothing changes otherwise.
+    /// Replaces the plan if the offered one is for this host and newer.
     ///
     /// # Errors
     /// It is for another host or platform, older, or of the same generation with other content; or this host runs
@@ -133,20 +124,20 @@ impl PersistentState {
             if offered.generation == present.generation {
                 let same = match &self.offered {
                     Some(known) => hash_of(&offered) == *known,
-                    // Mostly it is the same to the letter, and nothing has to be written out.
+                    // The direct comparison usually succeeds, and avoids serializing both plans.
                     None => offered == *present || hash_of(&offered) == hash_of(present),
                 };
                 if same {
                     self.unconfirmed = false;
                     return Ok(Accepted::Same);
                 }
-                // Another version left out what it did not know.
+                // A difference is expected after an upgrade: the other version dropped the fields that it did not know.
                 if self.taken_by == VERSION {
                     return Err(PlanRefused::OtherContent(offered.generation));
                 }
             }
         }
-        // An answer is kept as long as a plan asks for it: the coordinator drops a task once it has the answer.
+        // A result is kept while the plan lists its task. The coordinator drops the task once it has the result.
         let asked: BTreeSet<TaskId> = offered.tasks.iter().map(|task| task.id).collect();
         self.tasks.retain(|id, record| asked.contains(id) || *record == TaskRecord::Started);
         self.offered = None;
@@ -169,14 +160,13 @@ impl PersistentState {
         self.plan.as_deref().filter(|plan| plan.platform != platform && !plan.members.is_empty())
     }
 
-    /// The generation acted on; zero = none yet.
+    /// The generation of the current plan; zero if there is none.
     #[must_use]
     pub fn generation(&self) -> Generation {
         self.plan.as_ref().map(|plan| plan.generation).unwrap_or_default()
     }
 
-    /// At start: what an earlier agent had begun and not answered is over, with unknown effect, and its plan may not be the
-    /// newest one any more.
+    /// Called at startup. Marks unfinished tasks as interrupted, with unknown effect, and the plan as unconfirmed.
     pub fn resume(&mut self, now: Timestamp) {
         self.unconfirmed = true;
         for (id, record) in &mut self.tasks {
@@ -187,7 +177,7 @@ impl PersistentState {
         }
     }
 
-    /// Begins a task; false = it was begun before and must not be done again, or it is not certain that it was not.
+    /// Records the start of a task. Returns false if it must not run: it was started before, or the plan is unconfirmed.
     pub fn begin_task(&mut self, id: TaskId) -> bool {
         let fresh = !self.unconfirmed && !self.tasks.contains_key(&id);
         if fresh {
@@ -196,12 +186,12 @@ impl PersistentState {
         fresh
     }
 
-    /// Records the one answer to a task.
+    /// Records a task's result.
     pub fn answer_task(&mut self, answer: TaskAnswer) {
         self.tasks.insert(answer.id, TaskRecord::Answered(answer));
     }
 
-    /// Answers to tasks of the present plan.
+    /// The results of the current plan's tasks.
     #[must_use]
     pub fn answers(&self) -> Vec<TaskAnswer> {
         let asked: BTreeSet<TaskId> =
@@ -213,7 +203,7 @@ impl PersistentState {
         self.tasks.iter().filter_map(answered).collect()
     }
 
-    /// The member's directories went to quarantine: nothing of it is here any more.
+    /// Forgets a member whose directories have been quarantined.
     pub fn forget_member(&mut self, member: MemberId) {
         self.volumes.remove(&member);
         self.started.remove(&member);
@@ -221,8 +211,8 @@ impl PersistentState {
     }
 }
 
-/// A plan that may only add leaves out what a recovered control plane does not know: those members, their networks, their
-/// port rules and the ways to their peers stay as they were.
+/// Merges into an additive plan what a recovered control plane does not know: the omitted members, with their networks, port
+/// rules and mesh peers.
 fn add_missing(offered: &mut HostPlan, present: &HostPlan) {
     let missing = |m: &&MemberPlan| offered.members.iter().all(|known| known.member != m.member);
     let members: Vec<MemberPlan> = present.members.iter().filter(missing).cloned().collect();
@@ -248,7 +238,7 @@ fn add_missing(offered: &mut HostPlan, present: &HostPlan) {
     add_ways(network, before);
 }
 
-/// What is sent to a block goes to the one host that has it: those that were given out anew are not taken back.
+/// Keeps the previous mesh peers and their blocks, except reassigned blocks: a block can be routed to only one host.
 fn add_ways(network: &mut HostNetwork, before: &HostNetwork) {
     let Some(old) = &before.mesh else { return };
     let Some(mesh) = &mut network.mesh else {
@@ -331,7 +321,7 @@ mod tests {
             ledger.plan.iter().flat_map(|plan| plan.members.iter().map(|m| m.member.0)).collect()
         };
         assert_eq!(has(&ledger), [1, 2]);
-        // The same again is the same, other content under its number is not; also after a restart of the agent.
+        // A repeated plan is recognized despite the merge. Different content in the same generation is rejected.
         assert_eq!(ledger.accept(recovered.clone(), &host(), "p"), Ok(Accepted::Same));
         let other = HostPlan { members: vec![], ..recovered };
         assert!(matches!(ledger.accept(other, &host(), "p"), Err(PlanRefused::OtherContent(_))));
@@ -362,7 +352,7 @@ mod tests {
         };
         let (first, second, third) = ("172.31.10.0/28", "172.31.10.16/28", "172.31.10.32/28");
         let before = of(vec![peer(2, &[first, second]), peer(3, &[third])]);
-        // The third host joined later, and its block was given out again.
+        // The third host joined later, and its block has been reassigned.
         for (offered, kept) in [
             (of(vec![peer(2, &[first])]), vec![peer(2, &[first, second]), peer(3, &[third])]),
             (of(vec![peer(2, &[first, third])]), vec![peer(2, &[first, third, second]), peer(3, &[])]),
@@ -376,7 +366,7 @@ mod tests {
         }
     }
 
-    /// Coordinators that were upgraded first write what the older agent left out.
+    /// Coordinators that were upgraded first send fields that the older agent dropped.
     #[test]
     fn a_newer_program_takes_its_present_plan_once_more_as_a_whole() {
         let mut ledger = PersistentState::default();

@@ -15,28 +15,27 @@ const KEY: &str = "seal.key";
 const FILE: &str = "secrets.sealed";
 const CONTEXT: &[u8] = b"muster agent secrets";
 
-/// Why secrets cannot be kept.
+/// Why secrets cannot be loaded or stored.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretsError {
-    /// Sealing or opening.
+    /// Encryption or decryption failed.
     #[error(transparent)]
     Seal(#[from] SealError),
-    /// The file.
     #[error(transparent)]
     State(#[from] StateError),
 }
 
-/// Where sealed secrets are kept.
+/// The host's encrypted secrets file.
 pub struct SecretStore {
     path: PathBuf,
     key: SealKey,
 }
 
 impl SecretStore {
-    /// Under the state directory; makes the host's key at the first time.
+    /// Opens the store in the state directory, and generates its key on first use.
     ///
     /// # Errors
-    /// The key file is exposed or damaged.
+    /// The key file is damaged, or accessible to other users.
     pub fn open(state: &Path) -> Result<Self, SecretsError> {
         let key_path = state.join(KEY);
         if !key_path.exists() {
@@ -45,10 +44,10 @@ impl SecretStore {
         Ok(Self { path: state.join(FILE), key: SealKey::load(&key_path)? })
     }
 
-    /// What was kept last; nothing if nothing was.
+    /// The stored secrets; empty if there is no file.
     ///
     /// # Errors
-    /// The file is there and does not open.
+    /// The file exists but cannot be read or decrypted.
     pub fn load(&self) -> Result<SecretMap, SecretsError> {
         let sealed = match state_dir::read_private(&self.path) {
             Ok(sealed) => sealed,
@@ -66,7 +65,7 @@ impl SecretStore {
         decoded.collect()
     }
 
-    /// Keeps these instead.
+    /// Replaces the stored secrets.
     ///
     /// # Errors
     /// They cannot be sealed or written.

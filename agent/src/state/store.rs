@@ -18,7 +18,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Under the state directory.
+    /// `state` is the agent's state directory.
     #[must_use]
     pub fn new(state: &Path) -> Self {
         Self {
@@ -28,38 +28,38 @@ impl Store {
         }
     }
 
-    /// What was stored; empty at the very first start.
+    /// Loads the state and the plan. Both are empty at the first start.
     ///
     /// # Errors
-    /// A file is there and cannot be read: it is never replaced by an empty one.
+    /// A file exists but cannot be read. It is never treated as empty.
     pub fn load(&self) -> Result<PersistentState, StateError> {
         let mut ledger: PersistentState = read(&self.ledger)?.unwrap_or_default();
         ledger.plan = read::<HostPlan>(&self.plan)?.map(Arc::new);
         Ok(ledger)
     }
 
-    /// The plan alone, for somebody who only looks.
+    /// Loads only the plan.
     ///
     /// # Errors
-    /// The file is there and cannot be read.
+    /// The file exists but cannot be read.
     pub fn plan(&self) -> Result<Option<HostPlan>, StateError> {
         read(&self.plan)
     }
 
-    /// What is kept for a rebuild of the control plane.
+    /// Loads the recovery copy of the platform state.
     ///
     /// # Errors
-    /// The file is there and cannot be read.
+    /// The file exists but cannot be read.
     pub fn kept(&self) -> Result<Option<Kept>, StateError> {
         read(&self.kept)
     }
 
-    /// Keeps this instead, unless it is older than what is kept.
+    /// Replaces the recovery copy, unless the stored one is newer.
     ///
     /// # Errors
     /// It cannot be written.
     pub fn keep(&self, new: &Kept) -> Result<(), StateError> {
-        // One that cannot be read is of no use any more.
+        // An unreadable copy is overwritten.
         let present = self.kept().ok().flatten();
         if present.is_some_and(|present| present.age() > new.age() || present == *new) {
             return Ok(());

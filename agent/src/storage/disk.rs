@@ -10,40 +10,39 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 /// From here on unused images are removed early, unless [`AMPLE_BYTES`] are still free.
 const PRESSURE_PERCENT: u64 = 80;
 const AMPLE_BYTES: u64 = 10 << 30;
-/// From here on an operator is told.
+/// The usage at which a condition is reported.
 const TOLD_PERCENT: u64 = 85;
-/// From here on nothing new is started.
+/// The usage at which no new member starts.
 const FULL_PERCENT: u64 = 95;
 const BALLAST_BYTES: u64 = 64 << 20;
 
-/// A disk.
+/// A file system, with a ballast file that reserves space for when it fills up.
 #[derive(Debug, Clone)]
 pub struct Disk {
     root: PathBuf,
     ballast: PathBuf,
 }
 
-/// How full it is.
+/// The usage of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fill {
     /// Size in bytes.
     pub bytes: u64,
-    /// Free for us, bytes.
+    /// Available bytes.
     pub free: u64,
-    /// Bytes of ballast that are not on it: they are no room for anything else.
+    /// The size of the ballast while it is not allocated. This space does not count as free.
     pub owed: u64,
     /// The share of the inodes that is in use.
     pub inodes_percent: u64,
 }
 
 impl Fill {
-    /// With the ballast as if it were there: a disk that was full is not a little less full because of it.
+    /// The usage including the ballast, so that releasing it does not make a full disk appear usable.
     fn used_percent(self) -> u64 {
         let used = self.bytes.saturating_sub(self.free).saturating_add(self.owed).min(self.bytes);
         used.saturating_mul(100).checked_div(self.bytes).unwrap_or_default()
     }
 
-    /// Free, in steps of 1 %.
     #[must_use]
     pub fn free_percent(self) -> u8 {
         u8::try_from(100 - self.used_percent()).unwrap_or_default()
@@ -64,16 +63,16 @@ impl Fill {
 }
 
 impl Disk {
-    /// The one that `root` is on.
+    /// The file system that contains `root`.
     #[must_use]
     pub fn new(root: &Path) -> Self {
         Self { root: root.to_owned(), ballast: root.join("ballast") }
     }
 
-    /// Looks, lets the ballast go on a full disk, and takes it up again when there is room.
+    /// Returns the usage. Deletes the ballast on a full disk, and allocates it again when there is space.
     ///
     /// # Errors
-    /// The disk cannot be asked.
+    /// `statvfs` failed.
     pub fn look(&self) -> Result<Fill, String> {
         let fill = self.fill()?;
         if fill.full() {
@@ -93,13 +92,13 @@ impl Disk {
         Ok(fill)
     }
 
-    /// How full it is.
+    /// Returns the usage.
     ///
     /// # Errors
-    /// The disk cannot be asked.
+    /// `statvfs` failed.
     pub fn fill(&self) -> Result<Fill, String> {
         let stat = statvfs(&self.root).map_err(|error| format!("{}: {error}", self.root.display()))?;
-        // As df(1) does: what is reserved for others belongs to nobody's size.
+        // As in df(1)'s percentage, reserved blocks are excluded.
         let used = stat.f_blocks.saturating_sub(stat.f_bfree);
         let free = stat.f_bavail;
         Ok(Fill {
@@ -121,13 +120,13 @@ impl Disk {
         super::encryption::of_state_dir(&self.root)
     }
 
-    /// What an operator should know.
+    /// The condition to report for high usage.
     #[must_use]
     pub fn condition(&self, fill: Fill) -> Option<Condition> {
         let used = fill.used_percent().max(fill.inodes_percent);
         let what = if used > fill.used_percent() { "inode table" } else { "disk" };
         let root = self.root.display();
-        // The limit that was passed, not the figure of the moment: the text must not change with every percent.
+        // The text names the threshold, so that it does not change with every percent.
         let (code, passed, effect) = match used {
             FULL_PERCENT.. => (
                 DISK_FULL,

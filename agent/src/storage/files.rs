@@ -1,7 +1,7 @@
 //! Writes, repairs and removes a member's rendered files on a tmpfs, and returns which members need a reload.
 //!
-//! `/muster` is one mounted directory; a file at another path is mounted by itself, so it is written in place: a new
-//! file under the same name would not be seen inside.
+//! `/muster` is mounted as a directory. Files at other paths are mounted individually and must be written in place, because
+//! the container would not see a replaced inode.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -19,14 +19,14 @@ use crate::container::profile::{MOUNT, single_name};
 use crate::container::secrets::{SecretMap, fill_in};
 use crate::container::user::can_switch;
 
-/// All files of one member together, in bytes.
+/// Maximum total size of a member's files, in bytes.
 const MEMBER_MAX: usize = 4 << 20;
 /// Linux's limit for one `NAME=VALUE` entry with its NUL byte (`MAX_ARG_STRLEN`).
 const ENTRY_MAX: usize = 128 << 10;
-/// The memory file system that we make where there is none.
+/// Size of the tmpfs that is mounted if the directory is not on one.
 const TMPFS_BYTES: u64 = 256 << 20;
 
-/// Beside what a member's container gets to see: names of the actions that are due because files have changed.
+/// The file that lists a member's pending reload actions. It is not visible in the container.
 const DUE: &str = "due";
 
 /// Also beside it: the variables for the launcher.
@@ -35,24 +35,22 @@ const VARIABLES: &str = "env";
 /// Why files cannot be written.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    /// It names a secret that is not here.
+    /// A file refers to a secret that has not been received.
     #[error("secret {0} has not been received")]
     SecretMissing(String),
-    /// It would be written outside its directory.
+    /// A path leads outside the member's directory.
     #[error("file path {0} is not allowed")]
     Path(String),
     /// A variable cannot be passed to a program.
     #[error("variable {name} {problem}")]
     Variable {
-        /// Its name.
         name: String,
         /// What is wrong with it.
         problem: &'static str,
     },
-    /// More than we keep in memory.
+    /// The member's files exceed the size limit.
     #[error("the files of one member are limited to {MEMBER_MAX} bytes")]
     TooLarge,
-    /// The system said no.
     #[error("{0}: {1}")]
     Io(String, io::Error),
     /// The directory is not private.
@@ -67,10 +65,10 @@ pub struct Files {
 }
 
 impl Files {
-    /// Takes `root`, on a memory file system: one is mounted there if it is on a disk.
+    /// Opens `root`, and mounts a tmpfs there unless it is already on one.
     ///
     /// # Errors
-    /// It cannot be made or mounted, or others can read it.
+    /// It cannot be created or mounted, or other users can read it.
     pub fn open(root: &Path) -> Result<Self, FilesError> {
         state_dir::create_private_dir(root)?;
         let failed = |error: rustix::io::Errno| FilesError::Io(root.display().to_string(), error.into());
@@ -83,7 +81,7 @@ impl Files {
         Ok(Self { root: root.to_owned() })
     }
 
-    /// In a directory of a test, whatever it is on.
+    /// Uses `root` on any file system, for tests.
     #[cfg(test)]
     pub(crate) fn without_mount(root: &Path) -> Self {
         Self { root: root.to_owned() }
@@ -101,11 +99,10 @@ impl Files {
         self.root.join(member.to_string())
     }
 
-    /// Writes what is missing or differs; the actions that changed files ask for, again and again until
-    /// [`Self::reloaded`].
+    /// Writes missing and changed files. Returns the pending reload actions, which remain until [`Self::reloaded`].
     ///
     /// # Errors
-    /// A secret is missing (nothing is written then), or the system refuses.
+    /// A secret is missing (nothing is written then), or an I/O operation failed.
     pub fn sync(&self, member: &MemberPlan, secrets: &SecretMap) -> Result<BTreeSet<String>, FilesError> {
         self.sync_as(member, Some(member.rendered.user), secrets)
     }
@@ -147,7 +144,7 @@ impl Files {
                 if let OnChange::Reload(action) = &file.on_change
                     && due.insert(action.clone())
                 {
-                    // First: if this agent ends now, the next one finds the file as it should be.
+                    // Record the reload first: after a crash, the next agent would find no difference in the file.
                     note(&noted, &due)?;
                 }
                 // Directories that are created on the way get the agent's umask, which locks the user out.
@@ -201,18 +198,18 @@ impl Files {
         write(&path, content.as_bytes(), 0o444, member.rendered.user, true).map_err(at(&path))
     }
 
-    /// The member has read its files, or reads them now because it starts: no action is due any more but those that failed.
+    /// Clears the pending reload actions except `failed`, after a reload or at a start.
     pub fn reloaded(&self, member: MemberId, failed: &BTreeSet<String>) {
         let noted = self.of(member).join(DUE);
         if failed.is_empty() {
             fs::remove_file(noted).ok();
         } else {
-            // If it cannot be written, the old one stays, and all are carried out once more.
+            // If this fails, the old list remains and all actions run again.
             note(&noted, failed).ok();
         }
     }
 
-    /// Takes away the files of every member that is not among these.
+    /// Removes the files of all other members.
     pub fn keep_only(&self, members: &BTreeSet<MemberId>) {
         let names = members.iter().map(ToString::to_string).chain([launcher::NAME.to_owned()]);
         let names: BTreeSet<String> = names.collect();
@@ -294,7 +291,7 @@ fn directory_for(path: &Path, user: UserIds) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether everything about it is as it should be.
+/// Whether the file has this content, mode and owner.
 fn is_written(path: &Path, content: &[u8], mode: u32, user: UserIds) -> io::Result<bool> {
     let Ok(metadata) = fs::symlink_metadata(path) else { return Ok(false) };
     let owned = (metadata.uid(), metadata.gid()) == (user.uid, user.gid);
@@ -324,7 +321,7 @@ fn write(path: &Path, content: &[u8], mode: u32, user: UserIds, replace: bool) -
     Ok(())
 }
 
-/// Takes away what is not among `kept`, and directories that became empty.
+/// Removes the files that are not in `kept`, and directories that become empty.
 fn sweep(directory: &Path, kept: &BTreeSet<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();

@@ -8,13 +8,12 @@ use serde::{Deserialize, Serialize};
 /// The data directories of one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownVolumes {
-    /// Whose they are.
     pub slot: Slot,
-    /// Those that were made here.
+    /// The volumes that were created on this host.
     pub made: BTreeSet<Name>,
-    /// Those in which data was seen: from then on, empty means lost.
+    /// The volumes that have contained data. Finding one empty later means that its data was lost.
     pub with_data: BTreeSet<Name>,
-    /// The engine's own system id, once known.
+    /// The database's system id, once known.
     #[serde(default)]
     pub system_id: Option<String>,
 }

@@ -3,18 +3,15 @@
 use muster_model::ids::{MemberId, Name, Slot};
 use serde::{Deserialize, Serialize};
 
-/// The marker file beside a member's data: whose it is.
+/// The file beside a data directory that identifies its owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
     /// The platform's id.
     pub platform: String,
-    /// The slot.
     pub slot: Slot,
-    /// The member.
     pub member: MemberId,
-    /// The volume.
     pub volume: Name,
-    /// The engine's own system id, once known.
+    /// The database's system id, once known.
     #[serde(default)]
     pub system_id: Option<String>,
 }
@@ -28,38 +25,36 @@ pub enum Found {
     NoMarker,
     /// A marker without its directory.
     NoDirectory,
-    /// Both.
+    /// A marker and its directory.
     Marked {
-        /// What the marker says.
         marker: Marker,
         /// The directory has no entry.
         empty: bool,
     },
 }
 
-/// What may be done with it.
+/// The result of checking a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// Make it: there never was one.
+    /// Create the directory: it never held data.
     Make,
-    /// Use it.
     Use,
-    /// Refuse: what was there is lost, or it is another's.
+    /// Refuse to start: the data is lost or has another owner.
     Lost(String),
 }
 
 /// What is expected of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expected {
-    /// What its marker must say, but for the system id.
+    /// The expected marker, apart from the system id.
     pub marker: Marker,
-    /// Data was in it before, as the ledger or the plan says.
+    /// The volume has contained data, according to the agent state or the plan.
     pub had_data: bool,
-    /// It may have been cleared since.
+    /// The application may legitimately have emptied it.
     pub may_be_empty: bool,
 }
 
-/// Judges one data directory.
+/// Checks a data directory against what is expected of it.
 #[must_use]
 pub fn judge(expected: &Expected, found: &Found) -> Verdict {
     let lost = |what: &str| {

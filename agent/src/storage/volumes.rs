@@ -30,7 +30,7 @@ pub(super) const MARKER: &str = "marker.json";
 /// Below the agent's state directory.
 pub(super) const QUARANTINE: &str = "quarantine";
 const MARKER_MAX: u64 = 64 * 1024;
-/// Ends the name of what is being deleted: whoever finds it knows what was meant.
+/// The suffix of a directory that is being deleted, so that an interrupted deletion can be resumed.
 const DELETED: &str = ".deleted";
 /// The mode of a new volume.
 const PRIVATE_VOLUME: u32 = 0o700;
@@ -46,20 +46,20 @@ pub struct Volumes {
     copies: PathBuf,
 }
 
-/// A member's volumes as they are.
+/// The result of checking a member's volumes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// Why it may not start.
+    /// Why the member must not start.
     pub lost: Option<String>,
-    /// Those with data in them.
+    /// The volumes that contain data.
     pub with_data: BTreeSet<Name>,
 }
 
 impl Volumes {
-    /// Under the agent's state directory.
+    /// Opens the directories below the agent's state directory.
     ///
     /// # Errors
-    /// The directories cannot be made.
+    /// They cannot be created.
     pub fn open(state: &Path) -> Result<Self, state_dir::StateError> {
         let volumes = Self {
             members: state.join("members"),
@@ -89,7 +89,7 @@ impl Volumes {
         self.members.join(member.to_string())
     }
 
-    /// Looks at a member's volumes and changes nothing.
+    /// Checks a member's volumes without changing them.
     #[must_use]
     pub fn check(&self, plan: &HostPlan, member: &MemberPlan, known: Option<&KnownVolumes>) -> Checked {
         let mut checked = Checked::default();
@@ -127,10 +127,10 @@ impl Volumes {
         .or_else(|| (member.has_data && !has_run).then(|| format!("no directory for the volumes of {slot}")))
     }
 
-    /// Makes what was never there, for the member's user alone.
+    /// Creates the member's new volumes, owned by its user.
     ///
     /// # Errors
-    /// A volume is lost, or the system refuses.
+    /// A volume is lost, or an I/O operation failed.
     pub fn prepare(
         &self,
         plan: &HostPlan,
@@ -170,7 +170,7 @@ impl Volumes {
         Ok(())
     }
 
-    /// Writes the engine's own system id into the markers.
+    /// Writes the database's system id into the markers.
     ///
     /// # Errors
     /// A marker cannot be written.
@@ -186,10 +186,10 @@ impl Volumes {
         Ok(())
     }
 
-    /// Moves a member's directories aside. Nothing is deleted.
+    /// Moves a member's directories to the quarantine. Nothing is deleted.
     ///
     /// # Errors
-    /// The system refuses, for example because something is mounted there.
+    /// The rename failed, for example because of a mount point.
     pub fn put_aside(&self, member: MemberId, now: Timestamp) -> Result<(), String> {
         self.rename(member, &self.quarantine.join(format!("{member}-{}", now.0)))
     }
@@ -203,7 +203,7 @@ impl Volumes {
         }
     }
 
-    /// The same with those of all members.
+    /// Quarantines the directories of all members.
     ///
     /// # Errors
     /// As with [`Self::put_aside`].
@@ -216,30 +216,30 @@ impl Volumes {
         Ok(())
     }
 
-    /// Deletes a member's directories, in one step as far as anybody else can see.
+    /// Deletes a member's directories. They are renamed first, so a partial deletion is never visible.
     ///
     /// # Errors
-    /// The system refuses; what is left lies in the quarantine until [`Self::clear`].
+    /// An I/O operation failed. The remainder stays in the quarantine until [`Self::clear`].
     pub fn delete(&self, member: MemberId) -> Result<(), String> {
         let target = self.quarantine.join(format!("{member}{DELETED}"));
         self.rename(member, &target)?;
         remove(&target)
     }
 
-    /// Deletes what an earlier agent had begun to: the plan may not know of it any more.
+    /// Completes interrupted deletions, which the plan may no longer list.
     ///
     /// # Errors
-    /// The first that the system refuses.
+    /// The first deletion that failed.
     pub fn clear(&self) -> Result<(), String> {
         let entries = fs::read_dir(&self.quarantine).map_err(|error| error.to_string())?.flatten();
         let begun = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(DELETED));
         begun.map(|entry| remove(&entry.path())).fold(Ok(()), Result::and)
     }
 
-    /// The beginning of a file in a volume; nothing outside the volume can be named, not by links either.
+    /// Reads the start of a file in a volume. The path cannot leave the volume or follow symbolic links.
     ///
     /// # Errors
-    /// It is not there, or not readable as text.
+    /// The file does not exist or cannot be read.
     pub fn read_file(&self, member: MemberId, volume: &Name, path: &str) -> Result<String, String> {
         let root = fs::File::open(data_dir(&self.of(member), volume.as_str())).map_err(|e| e.to_string())?;
         let inside = path.trim_start_matches('/');
@@ -265,7 +265,7 @@ impl Volumes {
         }
     }
 
-    // Safety of this order: a directory without a marker is another's, so the marker comes first.
+    // The marker is written before the data directory is created, because a directory without one counts as foreign.
     fn mark(&self, member: MemberId, volume: &Name, marker: &Marker) -> Result<(), String> {
         state_dir::create_private_dir(&self.of(member).join(volume.as_str())).map_err(|e| e.to_string())?;
         self.write_marker(member, volume, marker)
@@ -316,7 +316,7 @@ fn expected(
             volume: name.clone(),
             system_id: known.and_then(|known| known.system_id.clone()),
         },
-        // The plan's word is for the member: an application may have got another volume since.
+        // `has_data` applies to the member as a whole, and an application may have gained a volume since.
         had_data: member.has_data && !may_be_empty
             || known.is_some_and(|known| known.with_data.contains(name)),
         may_be_empty: *may_be_empty,
@@ -399,7 +399,7 @@ mod tests {
         assert!(volumes.departed(&plan, &known, false).unwrap().contains("no directory"));
     }
 
-    /// The agent had ended in the middle: where the member was, the next one finds nothing.
+    /// After an interrupted deletion, the member's directory is no longer at its original path.
     #[test]
     fn what_was_begun_to_be_deleted_is_deleted_to_its_end() {
         let (dir, volumes, _) = here();

@@ -26,7 +26,7 @@ pub type Inbox = mpsc::Receiver<Batch>;
 pub struct Batch {
     /// The coordinator's name.
     pub coordinator: String,
-    /// Its number.
+    /// The coordinator's node id.
     pub node: u64,
     /// The name of the host with its address, if there is one.
     pub host: Option<String>,

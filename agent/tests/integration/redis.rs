@@ -1,5 +1,5 @@
-//! The kind `redis` and the agent's typed questions against real servers of this machine's packages, on loopback and
-//! without containers; skipped, loudly, where there are none.
+//! Tests the `redis` kind and the agent's probes against locally installed servers, on loopback and without containers.
+//! Skipped with a message if there are none.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,9 +34,9 @@ static NO_SECRETS: BTreeMap<String, muster_state::state::SecretRow> = BTreeMap::
 
 const SPEC: &str = r#"{"kind":"redis","network":"dbnet","node_timeout":"2s"}"#;
 const PASSWORD: &str = "correct-horse";
-/// The server under another name. `redis-server` is a link to it, in a package that would start one on this machine.
+/// The server binary. `redis-server` is a link to it, in a package that would also start a service.
 const PROGRAM: &str = "/usr/bin/redis-check-rdb";
-/// When what is waited for begins: members are as they are seen since then.
+/// The time at which each wait starts. Members count as being in their observed state since then.
 const BEGIN: Timestamp = Timestamp(1_000_000);
 /// Slot and host of each member, as the scheduler places them on three hosts.
 const PLACES: [(u32, u32); 6] = [(11, 1), (12, 2), (21, 3), (22, 1), (31, 2), (32, 3)];
@@ -102,7 +102,7 @@ impl Node {
         self.process = Some(process.unwrap());
     }
 
-    /// A script as in the member's container; what it printed.
+    /// Runs a script written for the member's container, and returns its output.
     fn shell(&self, script: &str) -> String {
         let root = self.dir.path().display();
         let script = script.replace("/tmp/", "/muster/").replace("/muster/", &format!("{root}/muster/"));
@@ -118,7 +118,7 @@ impl Node {
     }
 }
 
-/// Six members, and what State would know of them.
+/// Six members, and the coordinator's state about them.
 struct World {
     spec: ServiceSpec,
     platform: PlatformSpec,
@@ -126,9 +126,9 @@ struct World {
     nodes: BTreeMap<u32, Node>,
     records: BTreeMap<String, String>,
     formed: bool,
-    /// Slots whose hosts are down for long.
+    /// Slots whose hosts have been down for a long time.
     gone: BTreeSet<u32>,
-    /// What an operator was asked and said yes to.
+    /// The prompts that the operator has confirmed.
     agreed: Vec<Reason>,
     engine: Arc<DockerEngine>,
     secrets: Arc<BTreeMap<String, Secret<Vec<u8>>>>,
@@ -297,7 +297,7 @@ impl World {
         }
     }
 
-    /// Leader and agents until the members are as `until` wants them; the procedures that were carried out.
+    /// Acts as leader and agents until `until` holds. Returns the procedures that ran.
     async fn run(&mut self, what: &str, until: impl Fn(&dyn Kind, &ServiceFacts<'_>) -> bool) -> Vec<String> {
         let begin = Instant::now();
         let mut answers: Vec<(String, TaskOutcome)> = Vec::new();
@@ -378,12 +378,12 @@ impl World {
         request::ask(self.engine.as_ref(), &self.target(&self.nodes[&slot]), &probe).await
     }
 
-    /// Keys into the first shard; how many its replica has then.
+    /// Writes keys to the first shard, and returns how many its replica has.
     async fn fill(&self) -> u64 {
         for number in 0..200 {
             self.command(11, &format!("SET {{18}}{number} x")).await;
         }
-        // A replica that was just made one copies everything first.
+        // A new replica performs a full synchronization first.
         for _ in 0..20 {
             self.command(11, "WAIT 1 1500").await;
             let had = self.keys(12).await;
@@ -444,14 +444,14 @@ async fn a_cluster_is_made_broken_and_mended() {
     assert_eq!(done.first().map(String::as_str), Some("create"), "{done:?}");
     assert_eq!(world.records.len(), 6, "{:?}", world.records);
 
-    // A killed master: its replica is elected, and after its return the masters spread again by themselves.
+    // A killed primary's replica is elected. After it returns, the primaries are rebalanced automatically.
     world.nodes.get_mut(&11).unwrap().kill();
     world.run("elected", |kind, facts| kind.leads(facts, 12)).await;
     world.nodes.get_mut(&11).unwrap().start();
     let done = world.run("spread again", |kind, facts| healthy(kind, facts) && kind.leads(facts, 11)).await;
     assert!(done.iter().any(|name| name == "spread"), "{done:?}");
 
-    // A master that lost its data in the moment of its death: its replica keeps every key.
+    // A primary crashes and loses its data: its replica keeps every key.
     let had = world.fill().await;
     let master = world.nodes.get_mut(&11).unwrap();
     master.kill();
@@ -461,13 +461,13 @@ async fn a_cluster_is_made_broken_and_mended() {
     let kept = (world.keys(11).await, world.keys(12).await);
     assert!(kept.0 >= had && kept.1 >= had, "{kept:?} of {had}");
 
-    // A member lost for good: another one takes its slot, and nobody remembers the old one.
+    // A member is lost permanently: another takes its slot, and all nodes forget the old one.
     world.nodes.remove(&32);
     world.place(peer(32, 99, 99, 3), 3);
     world.nodes.get_mut(&32).unwrap().start();
     let done = world.run("replaced", healthy).await;
     assert!(done.iter().any(|name| name == "join") && done.iter().any(|name| name == "forget"), "{done:?}");
-    // Nobody has to be told of the new one again, but the news may still be on its way to somebody.
+    // No further procedure is needed, but gossip may not have reached every node yet.
     let begin = Instant::now();
     for slot in [11, 12, 21, 22, 31, 32] {
         loop {
@@ -479,7 +479,7 @@ async fn a_cluster_is_made_broken_and_mended() {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
-    // A planned move loses nothing, and the guard refuses when there is nobody to move to.
+    // A switchover loses nothing, and its guard fails if there is no candidate.
     let members = world.members().await;
     let facts = world.facts(members, Timestamp(2_000_000));
     let task = world.kind().switchover(&facts, Some(12)).unwrap();
@@ -496,8 +496,7 @@ async fn a_cluster_is_made_broken_and_mended() {
     );
 }
 
-/// The replica was started again while its master was already gone: it does not know how old its data is, and no vote
-/// makes it master.
+/// A replica that restarts after its primary is lost does not know the age of its data, and is never elected.
 #[tokio::test]
 async fn a_shard_whose_master_is_gone_for_good_is_taken_over_on_an_operators_word() {
     if is_absent() {
@@ -519,7 +518,7 @@ async fn a_shard_whose_master_is_gone_for_good_is_taken_over_on_an_operators_wor
     assert_eq!(world.agreed[0].code(), "redis-shard-members-lost");
     assert_eq!(world.agreed[0].data()["lost"], "cache/11 on host-1");
     assert!(world.keys(12).await >= had);
-    // The old master comes back after all: it follows, and the shard is led where it is.
+    // The old primary returns as a replica, and the shard keeps a single primary.
     world.gone.clear();
     world.nodes.get_mut(&11).unwrap().start();
     let follows = |kind: &dyn Kind, facts: &ServiceFacts<'_>| {
@@ -545,8 +544,8 @@ async fn an_agent_stops_a_member_only_while_another_one_of_its_shard_leads() {
     assert!(world.stops(11).await && !world.stops(12).await, "the dead one takes nothing with it");
 }
 
-/// The master that gave keys away was lost before its replica heard of it: that one, elected, has them still, in a hash slot that is on
-/// its way between two others. The engine's own tool gives up at the first key that is there twice.
+/// A primary migrated keys and was lost before replicating that. Its promoted replica still has them, in a hash slot that is
+/// migrating between two other nodes. Redis's own repair tool fails at the first duplicate key.
 #[tokio::test]
 async fn a_hash_slot_with_keys_at_three_masters_is_mended() {
     if is_absent() {
@@ -600,7 +599,7 @@ async fn a_hash_slot_with_keys_at_three_masters_is_mended() {
     assert!(value.iter().any(|value| value.trim() == "x"), "that of the owner stays: {value:?}");
 }
 
-/// With the one that leads in its place out of reach it would take writes: the others do not tell a stranger of that one.
+/// It would accept writes while its successor is unreachable, because the others do not inform a forgotten node.
 #[tokio::test]
 async fn a_master_that_returns_after_its_replacement_does_not_start() {
     if is_absent() {
@@ -624,7 +623,7 @@ async fn a_master_that_returns_after_its_replacement_does_not_start() {
     }
     assert!(log().contains("the others have forgotten it"), "{}", log());
     assert!(std::net::TcpStream::connect((old.address(), 6379)).is_err(), "it takes nothing");
-    // Its successor, started again, is none.
+    // The check must not block a restart of its successor.
     world.nodes.get_mut(&11).unwrap().kill();
     world.nodes.get_mut(&11).unwrap().start();
     world.run("back", healthy).await;

@@ -14,7 +14,7 @@ use super::{Engine, Item, Outcome, Session};
 use crate::config::Config;
 use crate::secured;
 
-/// Connecting and the questions after it.
+/// Timeout for connecting and the initial queries.
 const READY_TIMEOUT: Duration = Duration::from_millis(2_500);
 const INSERT_TIMEOUT: Duration = Duration::from_millis(2_000);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,7 +39,6 @@ pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
     Ok(servers)
 }
 
-/// One server.
 struct Server {
     label: String,
     options: Opts,
@@ -64,7 +63,7 @@ impl Server {
             .split(',')
             .map(|host| {
                 let options = Opts::from_url(&format!("mysql://{login}@{host}/{database}"))?;
-                // One that was closed is of no use, and none is kept for later.
+                // Use exactly this TCP address, never the server's Unix socket.
                 let options = OptsBuilder::from_opts(options).tcp_nodelay(true).prefer_socket(false);
                 let options = options.ssl_opts(tls.clone());
                 Ok(Self { label: host.to_owned(), options: options.into() })
@@ -75,7 +74,7 @@ impl Server {
     }
 }
 
-/// Believes the CAs in this file, and nobody else; one without any is refused now, not at each connection.
+/// TLS options that trust only the CAs in this file. An empty file is rejected here, not at each connection.
 fn believing(ca: String) -> anyhow::Result<SslOpts> {
     let ca = PathBuf::from(ca);
     secured::believing(&ca)?;
@@ -102,7 +101,7 @@ impl Engine for Server {
                 Err(mysql_async::Error::Server(error)) if error.code == READ_ONLY => {}
                 result => result.map_err(|error| told(&error))?,
             }
-            // A router may have nobody for this question, and somebody for the writes.
+            // A router may have a backend for writes but none for this read.
             let member = connection.query_first(MEMBER).await.ok().flatten();
             Ok(Box::new(MariadbSession { connection, member }) as Box<dyn Session>)
         };
@@ -113,7 +112,6 @@ impl Engine for Server {
     }
 }
 
-/// An open connection.
 struct MariadbSession {
     connection: Conn,
     member: Option<String>,
@@ -167,7 +165,7 @@ impl Session for MariadbSession {
     }
 }
 
-/// What went wrong, in one short line.
+/// Formats an error as one short line.
 fn told(error: &mysql_async::Error) -> String {
     error.to_string().chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect()
 }

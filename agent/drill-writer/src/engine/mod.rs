@@ -1,4 +1,4 @@
-//! What a writer needs of an engine: connect, write one value, say which are there. One file per engine, one line in [`servers`].
+//! The writer's interface to an engine: connect, write and read back. Each engine has a file and an entry in [`servers`].
 
 mod gateway;
 mod mariadb;
@@ -19,45 +19,44 @@ pub const HTTP: &str = "http";
 /// The number of values in the scratch data.
 pub const SCRATCH_SLOTS: u8 = 64;
 
-/// One value to be written: a row, a key or an object, as the engine has it.
+/// One value to write: a row, a key or an object, depending on the engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item {
     /// Its number in this run, from 1.
     pub seq: u64,
     /// Its key: the run and the number.
     pub key: String,
-    /// Its value.
     pub value: String,
 }
 
 /// How a write ended, as far as the writer can know.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// The engine said that it is kept.
+    /// The server acknowledged the write.
     Acked,
-    /// Anything else: it may be there or not.
+    /// The write may or may not have been applied.
     Unknown(String),
 }
 
 /// One server of a service.
 #[async_trait(?Send)]
 pub trait Engine {
-    /// Its address, for the ledger.
+    /// The server's address, for the write log.
     fn label(&self) -> &str;
 
-    /// Connects within a second or so, and makes sure that there is a place to write to, if it can.
+    /// Connects with a short timeout, and creates the table if one is needed and the server allows it.
     async fn connect(&self) -> Result<Box<dyn Session>, String>;
 }
 
 /// An open connection.
 #[async_trait(?Send)]
 pub trait Session {
-    /// What the member that answers calls itself, where a proxy hides which one it is and the engine says it.
+    /// The name of the connected member, if a proxy hides it and the engine reports it.
     fn member(&self) -> Option<&str> {
         None
     }
 
-    /// Writes one item on its own, within two seconds. After [`Outcome::Unknown`] the connection is of no use.
+    /// Writes one item within two seconds. After [`Outcome::Unknown`], the session must be discarded.
     async fn write(&mut self, run: &str, item: &Item) -> Outcome;
 
     /// Overwrites one value of the scratch data. Slot 0 is written first.
@@ -70,8 +69,7 @@ pub trait Session {
         Ok(())
     }
 
-    /// Number and value of the items of a run that are there. Those of `items` were sent, perhaps not all of them; an
-    /// engine that can list a run need not ask for each.
+    /// The values of the run's stored items, by sequence number. An engine that can list a run may ignore `items`.
     async fn present(&mut self, run: &str, items: &[Item]) -> Result<BTreeMap<u64, String>, String>;
 
     /// Like [`Self::present`], for verification. Only an engine whose items can be unavailable one by one overrides it.

@@ -21,7 +21,7 @@ use crate::config::Config;
 use crate::secured;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// Connecting and the questions after it.
+/// Timeout for connecting and the initial queries.
 const READY_TIMEOUT: Duration = Duration::from_millis(2_500);
 const INSERT_TIMEOUT: Duration = Duration::from_millis(2_000);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,8 +31,8 @@ const TABLE: &str = "CREATE TABLE IF NOT EXISTS muster_drill \
 const INSERT: &str = "INSERT INTO muster_drill (run, seq, key, hash) VALUES ($1, $2, $3, $4)";
 const SELECT: &str = "SELECT seq, hash FROM muster_drill WHERE run = $1";
 
-/// PostgreSQL's warning when a wait for the standby was cut off: then the row is on one host only, and a failover
-/// loses it. The statement itself ends as if all were well.
+/// PostgreSQL's warning when the wait for the standby is cancelled. The statement succeeds, but the row may be on one host
+/// only and be lost in a failover.
 const NOT_REPLICATED: &str = "might not have been replicated";
 
 /// The servers of all connection strings.
@@ -45,12 +45,10 @@ pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
     Ok(servers)
 }
 
-/// One server.
 #[derive(Debug, Clone)]
 struct Server {
     label: String,
     config: tokio_postgres::Config,
-    /// Absent = without TLS.
     tls: Option<rustls::ClientConfig>,
 }
 
@@ -151,7 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Messages for Connection<Socket, S> {
     }
 }
 
-/// The bytes of a connection, moved only while something is waited for.
+/// A connection that is polled only while a request is pending.
 struct Wire {
     connection: Box<dyn Messages>,
     /// A row may not have been replicated.
@@ -159,7 +157,7 @@ struct Wire {
 }
 
 impl Wire {
-    /// Waits for a request while moving the connection's bytes; the server's warnings come before its answer.
+    /// Polls the connection until the request completes. The server's warnings arrive before its response.
     async fn drive<T>(
         &mut self,
         request: impl Future<Output = Result<T, tokio_postgres::Error>>,
@@ -180,7 +178,6 @@ impl Wire {
     }
 }
 
-/// An open connection.
 struct PostgresSession {
     client: Client,
     wire: Wire,
@@ -232,7 +229,7 @@ impl Session for PostgresSession {
     }
 }
 
-/// An error with what the server said, in one short line.
+/// Formats an error, with the server's message, as one short line.
 fn told(error: &tokio_postgres::Error) -> String {
     let text = match error.as_db_error() {
         Some(said) => format!("{}: {}", said.code().code(), said.message()),

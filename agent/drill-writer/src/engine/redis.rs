@@ -19,19 +19,19 @@ use crate::config::Config;
 use crate::secured;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Connecting, with the question for the hash slots.
+/// Timeout for connecting and reading the hash slots.
 const READY_TIMEOUT: Duration = Duration::from_millis(2_000);
 const WRITE_TIMEOUT: Duration = Duration::from_millis(1_000);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// Keys of one question.
+/// Keys per read request.
 const CHUNK: usize = 500;
-/// Keys are gone after a day: a drill leaves nothing behind for good.
+/// Keys expire after a day, so a drill leaves no permanent data.
 const LIFE_S: u32 = 86_400;
 /// Tags whose hash slots lie in the middle of each sixteenth of all.
 const TAGS: [&str; 16] =
     ["18", "249", "72", "223", "19", "2", "64", "222", "265", "34", "404", "155", "264", "22", "219", "48"];
 
-/// One for each connection string: a client that knows clusters asks whichever member answers.
+/// The servers of all connection strings. A cluster counts as one, because its client uses any available member.
 pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
     let mut servers: Vec<Box<dyn Engine>> = Vec::new();
     for endpoint in &config.endpoints {
@@ -41,12 +41,12 @@ pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
     Ok(servers)
 }
 
-/// A cluster by some of its members, or a single server.
+/// The seed nodes of a cluster, or a single server.
 struct Servers {
     label: String,
     urls: Vec<String>,
     cluster: bool,
-    /// The CA's certificate as PEM; absent = without TLS.
+    /// The CA certificate as PEM, or `None` without TLS.
     ca: Option<Vec<u8>>,
 }
 
@@ -79,7 +79,7 @@ impl Servers {
         Ok(hosts.split(',').zip(urls).map(single).collect())
     }
 
-    /// Believes the CA that is named, and nobody else.
+    /// TLS settings that trust only the configured CA.
     fn certificates(&self) -> Option<TlsCertificates> {
         self.ca.clone().map(|ca| TlsCertificates { client_tls: None, root_cert: Some(ca) })
     }
@@ -133,7 +133,7 @@ struct Keys<C> {
     tags: &'static [&'static str],
 }
 
-/// What both kinds of connection can do: several commands at once.
+/// A cluster or single-server connection that can run commands concurrently.
 trait Ask: ConnectionLike + Clone {}
 impl Ask for ClusterConnection {}
 impl Ask for MultiplexedConnection {}
@@ -146,7 +146,7 @@ impl<C: Ask> Keys<C> {
     async fn all(&self, commands: Vec<Cmd>) -> Result<Vec<Value>, RedisError> {
         let ask = |command: Cmd| {
             let mut connection = self.connection.clone();
-            // What the server refuses comes as a value, not as an error.
+            // The client returns server errors as values.
             async move { connection.req_packed_command(&command).await.and_then(Value::extract_error) }
         };
         try_join_all(commands.into_iter().map(ask)).await
@@ -181,7 +181,7 @@ impl<C: Ask> Session for Keys<C> {
         self.all(deletions.collect()).await.map(drop).map_err(|error| told(&error))
     }
 
-    /// An item is there with the value that all of its keys have.
+    /// An item is intact only if all of its keys have its value.
     async fn present(&mut self, _run: &str, items: &[Item]) -> Result<BTreeMap<u64, String>, String> {
         let mut there: BTreeMap<u64, String> =
             items.iter().map(|item| (item.seq, item.value.clone())).collect();
@@ -210,7 +210,7 @@ impl<C: Ask> Session for Keys<C> {
     }
 }
 
-/// An error with what the server said, in one short line.
+/// Formats an error as one short line.
 fn told(error: &RedisError) -> String {
     error.to_string().chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect()
 }

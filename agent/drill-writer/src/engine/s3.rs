@@ -1,4 +1,4 @@
-//! S3: one object per item, its content made of the item's value and read back byte by byte. One request after the other.
+//! S3: one object per item, written sequentially. Its content is derived from the item's value and verified in full.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,9 +30,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const REGION: &str = "us-east-1";
 /// Size of an object in bytes.
 const OBJECT: usize = 16 * 1024;
-/// Connections that read back.
+/// Concurrent connections for reading back.
 const READERS: usize = 16;
-/// A server that was just started may deny an object that is there: it is asked this often before that is believed.
+/// Attempts to read an object. A server that has just started may report an existing one as missing.
 const READS: usize = 5;
 const BETWEEN_READS: Duration = Duration::from_secs(1);
 
@@ -74,7 +74,6 @@ struct Server {
     user: String,
     key: String,
     bucket: String,
-    /// Absent = without TLS.
     tls: Option<TlsConnector>,
 }
 
@@ -97,7 +96,6 @@ impl Engine for Server {
     }
 }
 
-/// An open connection.
 struct Connection {
     server: Server,
     wire: Wire,
@@ -212,7 +210,7 @@ impl Session for Connection {
         }
     }
 
-    /// All are asked for together and then again: one after the other, a thousand writes that never happened would take an hour.
+    /// Retries the missing items in rounds. Retrying each in turn would take an hour for a thousand failed writes.
     async fn read_back(&mut self, _run: &str, items: &[Item]) -> Result<ReadBack, String> {
         let mut reads = read_all(&self.server, items).await;
         for _ in 1..READS {

@@ -1,4 +1,4 @@
-//! etcd's v3 JSON gateway: keys under a prefix, and the guarded deletion of one key. Keys and values are base64 there.
+//! A client of etcd's v3 JSON gateway: prefix reads and conditional deletion. It encodes keys and values in base64.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::http::send;
 
-/// Largest answer of a gateway that is read.
+/// Maximum response size.
 const BODY_MAX: usize = 256 * 1024;
 /// Longest wait for one endpoint, so that there is time for the next.
 const PER_ENDPOINT: Duration = Duration::from_millis(1500);
@@ -52,7 +52,7 @@ pub(super) fn value_of(kv: &Value) -> Result<Value, String> {
 /// Deletes a key in one transaction if it has this value and was not written since it was read; then reads it back.
 ///
 /// # Errors
-/// The key has not this value, the transaction did not go through, or the key is still there afterwards.
+/// The key has another value, the transaction failed, or the key still exists afterwards.
 pub async fn delete(endpoints: &[SocketAddr], key: &str, value: &str, limit: Duration) -> Result<(), String> {
     let read = json!({ "key": STANDARD.encode(key) });
     let found = post(endpoints, "/v3/kv/range", &read, limit).await?;
@@ -67,13 +67,13 @@ pub async fn delete(endpoints: &[SocketAddr], key: &str, value: &str, limit: Dur
     let transaction = json!({
         "compare": [
             { "key": key64, "target": "VALUE", "result": "EQUAL", "value": kv["value"] },
-            // Exactly as it was received: the gateway writes 64-bit numbers as texts.
+            // Passed on unchanged: the gateway encodes 64-bit numbers as strings.
             { "key": key64, "target": "MOD", "result": "EQUAL", "mod_revision": kv["mod_revision"] },
         ],
         "success": [{ "request_delete_range": { "key": key64 } }],
     });
     let done = post(endpoints, "/v3/kv/txn", &transaction, limit).await;
-    // Whatever became of the answer, the key itself tells.
+    // Read the key back, because the transaction's response may have been lost.
     let after = post(endpoints, "/v3/kv/range", &read, limit).await?;
     let after = after["kvs"].as_array().and_then(|kvs| kvs.first());
     let ours = after.is_some_and(|kv| decode(&kv["value"]).is_ok_and(|has| has == value));
@@ -86,7 +86,7 @@ pub async fn delete(endpoints: &[SocketAddr], key: &str, value: &str, limit: Dur
     }
 }
 
-/// The first endpoint that answers with 200 wins.
+/// Tries the endpoints in order and returns the first response with status 200.
 pub(super) async fn post(
     endpoints: &[SocketAddr],
     path: &str,
@@ -122,7 +122,7 @@ fn decode(value: &Value) -> Result<String, String> {
     String::from_utf8(bytes).map_err(|error| error.to_string())
 }
 
-/// The end of the range of all keys with this prefix: the prefix with its last byte that can grow grown by one.
+/// The end of a prefix's key range: the prefix with its last byte below 0xff incremented.
 fn range_end(prefix: &str) -> Vec<u8> {
     let mut end = prefix.as_bytes().to_vec();
     while let Some(last) = end.pop() {
@@ -131,7 +131,7 @@ fn range_end(prefix: &str) -> Vec<u8> {
             return end;
         }
     }
-    // Everything.
+    // In etcd, this means no upper bound.
     vec![0]
 }
 

@@ -1,4 +1,4 @@
-//! One HTTP/1.1 request over a connection of its own, from the host. Reads no more than it may answer.
+//! HTTP/1.1 requests from the host, each on a new connection and with a limit on the response size.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,10 +20,10 @@ use serde_json::{Map, Value};
 use crate::container::secrets::fill_in;
 use crate::shared::target::Target;
 
-/// Longest body that is read; a guard may look further than what is reported.
+/// Maximum body size. Guards evaluate more of a body than is reported.
 const BODY_MAX: usize = 256 * 1024;
 
-/// Asks as the plan says.
+/// Sends the request that the plan describes.
 pub(super) async fn ask(target: &Target, ask: &HttpAsk, limit: Duration) -> Result<Answer, String> {
     let address = target.at(ask.address, ask.port)?;
     let missing = |name: String| format!("secret {name} has not been received");
@@ -65,7 +65,7 @@ pub(super) async fn ask(target: &Target, ask: &HttpAsk, limit: Duration) -> Resu
     Ok(Answer { ok: status.is_success(), code: Some(i32::from(status.as_u16())), body })
 }
 
-/// Asks all of them at once. Each has less time than there is for the whole, so that a silent one is only left out.
+/// Queries all addresses concurrently. Each gets less than `limit`, so an unresponsive one is only omitted from the result.
 pub(super) async fn ask_each(
     target: &Target,
     request: &HttpAsk,
@@ -91,7 +91,7 @@ fn login(user: &str, password: &Secret<Vec<u8>>) -> Secret<String> {
     Secret::new(format!("Basic {}", STANDARD.encode(both.expose())))
 }
 
-/// Sends one request; status, and at most `max` bytes of the body.
+/// Sends one request. Returns the status and at most `max` bytes of the body.
 pub(crate) async fn send(
     address: SocketAddr,
     request: Request<Full<Bytes>>,
@@ -128,7 +128,7 @@ async fn exchange(
         Ok(Response::from_parts(head, kept))
     };
     tokio::pin!(exchange);
-    // The connection makes the exchange progress; when it ends first, the exchange says why.
+    // The connection must be polled to drive the exchange. If it ends first, the exchange returns the result.
     tokio::select! {
         done = &mut exchange => done,
         _ = connection => exchange.await,

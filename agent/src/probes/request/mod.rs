@@ -24,16 +24,16 @@ pub use self::sql::Session;
 /// Longest deadline that a plan can give.
 const LONGEST: Duration = Duration::from_secs(600);
 
-/// After its limit a program has this long to be killed.
+/// Extra time for killing a command that has timed out.
 const CLEARING: Duration = Duration::from_secs(1);
 
-/// Milliseconds of a plan as a deadline.
+/// Converts a plan's timeout to a duration, and caps it.
 #[must_use]
 pub fn deadline(ms: u64) -> Duration {
     Duration::from_millis(ms).min(LONGEST)
 }
 
-/// Asks, and answers in any case: what failed is an answer that is not ok.
+/// Runs a probe. A failure is returned as a response that is not `ok`.
 pub async fn ask(runtime: &dyn ContainerRuntime, target: &Target, probe: &Probe) -> Answer {
     ask_again(runtime, target, probe, &mut None).await
 }
@@ -49,7 +49,7 @@ pub async fn ask_again(
     Answer { body: cut(answer.body), ..answer }
 }
 
-/// The answer as far as it was read: guards must see more than what is reported.
+/// Runs a probe without truncating the response, because guards need more than is reported.
 async fn ask_whole(
     runtime: &dyn ContainerRuntime,
     target: &Target,
@@ -57,7 +57,7 @@ async fn ask_whole(
     kept: &mut Option<Session>,
 ) -> Answer {
     let limit = deadline(probe.timeout_ms);
-    // What runs inside has its own end, and is cleared away then.
+    // An exec enforces its own timeout, and then needs time to kill the process.
     let patience = if matches!(probe.ask, Ask::Exec { .. }) { limit + CLEARING } else { limit };
     let answered =
         match tokio::time::timeout(patience, ask_it(runtime, target, &probe.ask, limit, kept)).await {
@@ -67,10 +67,10 @@ async fn ask_whole(
     answered.unwrap_or_else(|body| Answer { ok: false, code: None, body })
 }
 
-/// Asks a guard.
+/// Evaluates a guard.
 ///
 /// # Errors
-/// It does not hold: which one, and what was seen.
+/// The guard failed. The message has its name and the response.
 pub async fn check(runtime: &dyn ContainerRuntime, target: &Target, guard: &Guard) -> Result<(), String> {
     let answer = ask_whole(runtime, target, &guard.probe, &mut None).await;
     if guard.accept.holds(&answer) {
@@ -117,7 +117,7 @@ async fn ask_it(
     }
 }
 
-/// Cuts a text at [`ANSWER_LEN_MAX`] bytes, not inside a character.
+/// Truncates a text to [`ANSWER_LEN_MAX`] bytes at a character boundary.
 #[must_use]
 pub fn cut(mut text: String) -> String {
     text.truncate(text.floor_char_boundary(ANSWER_LEN_MAX));

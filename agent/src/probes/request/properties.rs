@@ -1,5 +1,4 @@
-//! What engines answer, of any content, over real connections: an answer or an error in bounded time and size, never a
-//! panic.
+//! Property tests over real connections: any server response yields a result in bounded time and size, and never a panic.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -21,31 +20,31 @@ use tokio::runtime::{Builder, Runtime};
 use super::*;
 use crate::container::runtime::fake::Fake;
 
-/// The deadline of every question here.
+/// The timeout of every probe.
 const WITHIN: Duration = Duration::from_secs(2);
-/// Longest wait of a server for the next word.
+/// How long the server waits for the next request.
 const PATIENCE: Duration = Duration::from_millis(20);
 
 fn property(name: &'static str) -> Property {
     Property::new(name, env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Answers each thing that is said with the next reply, then closes; a client that says nothing more is left alone.
+/// Sends the next reply for each request, then closes. Returns early if the client sends nothing more.
 async fn serve(listener: &Listener, replies: &[Vec<u8>]) {
     let Ok((mut stream, _)) = listener.accept().await else { return };
     let mut said = vec![0; 16 * 1024];
     for reply in replies {
-        // A client that waits for the rest of a reply says nothing.
+        // A client that waits for the rest of a reply sends nothing.
         match tokio::time::timeout(PATIENCE, stream.read(&mut said)).await {
             Ok(Ok(1..)) if stream.write_all(reply).await.is_ok() => {}
             _ => return,
         }
     }
-    // Closed in any case; whether the client was still there is its own business.
+    // The client may already have disconnected.
     drop(stream.shutdown().await);
 }
 
-/// One engine that answers what it is told to.
+/// A server with scripted replies.
 struct Engine {
     runtime: Runtime,
     listener: Listener,
@@ -68,7 +67,7 @@ impl Engine {
         Self { runtime, listener, target, port }
     }
 
-    /// Asks while it answers; whatever it says, the answer is bounded.
+    /// Runs a probe against these replies, and asserts that the result is bounded.
     fn answer(&self, ask: Ask, replies: &[Vec<u8>]) -> Answer {
         let probe = Probe { timeout_ms: 2_000, ask };
         let began = Instant::now();
@@ -121,7 +120,7 @@ fn http_servers_say_what_they_like() {
     property.replay(all);
 }
 
-/// A whole answer of an HTTP server with this JSON.
+/// A complete HTTP response with this JSON body.
 fn ok(body: &serde_json::Value) -> Vec<u8> {
     let body = body.to_string();
     format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).into_bytes()
@@ -182,13 +181,13 @@ fn redis_servers_say_what_they_like() {
     property.replay(|reply| all(&[b"+OK\r\n".to_vec(), reply.to_vec(), reply.to_vec(), reply.to_vec()]));
 }
 
-/// A message of PostgreSQL: its letter and its length before it.
+/// A PostgreSQL protocol message: type, length and body.
 fn message(letter: u8, body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(body.len() + 4).unwrap().to_be_bytes();
     [&[letter][..], &length, body].concat()
 }
 
-/// What a server says after a good login, and a row of two values with one NULL.
+/// The replies to a successful login, and to a query that returns a value and a NULL.
 fn postgres() -> [Vec<u8>; 2] {
     let ready = message(b'Z', b"I");
     let login =

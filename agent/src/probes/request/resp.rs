@@ -1,5 +1,5 @@
-//! Commands in Redis' protocol over a connection of their own; what is kept of the answers, as the plan says. No TLS
-//! yet: it never leaves the platform's networks.
+//! Runs Redis commands on a new connection, and keeps the parts of the replies that the plan selects. It uses no TLS; the
+//! traffic stays in the platform's networks.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ use crate::shared::target::Target;
 /// Longest part of a server's error that is kept, in characters.
 const ERROR_MAX: usize = 200;
 
-/// Does the commands in their order, each at its address. Every one is tried; all must succeed for an answer that is ok.
+/// Runs the commands in order for each address. All are attempted, and the result is `ok` only if all succeed.
 pub(super) async fn ask(target: &Target, ask: &RespAsk, limit: Duration) -> Result<Answer, String> {
     let missing = || format!("secret {} has not been received", ask.secret);
     let password = target.secrets.get(&ask.secret).ok_or_else(missing)?;
@@ -49,7 +49,7 @@ pub(super) async fn ask(target: &Target, ask: &RespAsk, limit: Duration) -> Resu
     Ok(Answer { ok, code: None, body: serde_json::Value::Object(answers).to_string() })
 }
 
-/// All commands for one server: whether each succeeded, and what is kept.
+/// Runs one server's commands. Returns for each whether it succeeded, and the selected part of its reply.
 async fn talk(
     address: SocketAddr,
     login: &[u8],
@@ -60,7 +60,7 @@ async fn talk(
     let mut stream = net::connect(&address.to_string(), limit).await.map_err(|error| error.to_string())?;
     log_in(&mut stream, login).await?;
     let info = RedisConnectionInfo::default().set_skip_set_lib_name();
-    // The whole question has its deadline. By default each command has half a second, and a busy server seems to hang.
+    // Only the probe's timeout applies. With the client's default of 500 ms per command, a busy server would appear hung.
     let config = AsyncConnectionConfig::new().set_response_timeout(None);
     let connected = MultiplexedConnection::new_with_config(&info, stream, config).await;
     let (mut connection, driver) = connected.map_err(|error| told(&error))?;
@@ -79,7 +79,7 @@ async fn talk(
                 answers.push((false, json!({ "error": format!("secret {name} has not been received") })));
                 continue;
             }
-            // What the server refuses comes as a value, not as an error.
+            // The client returns server errors as values.
             let answer = connection.send_packed_command(&command).await.and_then(Value::extract_error);
             answers.push(match answer {
                 Ok(value) => (true, keep(&call.keep, &value)),
@@ -109,7 +109,7 @@ async fn log_in(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), login: &[u8]
     if reply == "+OK\r\n" { Ok(()) } else { Err("no valid reply to AUTH".to_owned()) }
 }
 
-/// The server's own words, cut.
+/// The server's error message, truncated.
 fn told(error: &RedisError) -> String {
     let text = match (error.code(), error.detail()) {
         (Some(code), Some(detail)) => format!("{code} {detail}"),

@@ -1,4 +1,4 @@
-//! Signed requests to the member's own S3 server: the canary, a short status, single calls. Judges nothing.
+//! Probes of a member's S3 server: a canary write, a status summary and single calls.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::s3_caller::Caller;
 use super::{s3_heal, s3_users};
 use crate::shared::target::Target;
 
-/// Names of canaries that one agent uses in turn: what a failed one leaves behind is overwritten, never piled up.
+/// Number of canary object names. They are reused, so the objects of failed probes do not accumulate.
 const CANARIES: u8 = 16;
 
 /// S3's error code for a missing bucket.
@@ -22,7 +22,7 @@ const BUCKET_EXISTS: &str = "BucketAlreadyOwnedByYou";
 
 static CANARY: AtomicU8 = AtomicU8::new(0);
 
-/// Asks. A status that is not 2xx is an answer that is not ok.
+/// Runs the request. The result is `ok` only for a 2xx status.
 pub(super) async fn ask(target: &Target, ask: &S3Ask, limit: Duration) -> Result<Answer, String> {
     let caller = Caller::new(target, ask, limit)?;
     let told = |(code, body): (u16, Vec<u8>)| Answer {
@@ -76,11 +76,11 @@ async fn canary(caller: &Caller, bucket: &str) -> Result<String, String> {
         return Err("GET: the content differs from what was written".to_owned());
     }
     caller.must("DELETE", &path, Vec::new()).await?;
-    // Always the same words: answers are reported when they change.
+    // A constant text, because a changed response triggers a report.
     Ok("written, read, deleted".to_owned())
 }
 
-/// What decisions and operators need of the server's own answer.
+/// Reduces the server's status to the fields that the coordinator and operators need.
 fn status(info: &Value) -> Value {
     let servers = info["servers"].as_array().map(Vec::as_slice).unwrap_or_default();
     let drive = |server: &Value, drive: &Value| {
@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(reason(b"plain"), "plain");
     }
 
-    /// Keeps one object, as a server would; `lies` answers with another content.
+    /// A server that stores one object. With `lies`, it returns different content.
     async fn serve(listener: Listener, lies: bool, requests: usize) -> Vec<String> {
         let (mut kept, mut heads) = (Vec::new(), Vec::new());
         for _ in 0..requests {

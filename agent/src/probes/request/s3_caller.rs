@@ -19,14 +19,14 @@ use muster_runtime::secret::Secret;
 use super::http::send;
 use crate::shared::target::Target;
 
-/// What servers say that were told no region.
+/// The default region of S3 servers.
 const REGION: &str = "us-east-1";
-/// Largest answer that is read: the status of a large deployment.
+/// Maximum response size, sufficient for the status of a large deployment.
 const BODY_MAX: usize = 1 << 20;
 /// Longest reason that is passed on, in characters.
 const REASON_MAX: usize = 300;
 
-/// Who asks which server.
+/// A server's address and credentials.
 pub(super) struct Caller {
     pub(super) address: SocketAddr,
     user: String,
@@ -56,7 +56,7 @@ impl Caller {
         self.call_up_to(method, path, body, BODY_MAX).await
     }
 
-    /// The same with another largest answer, in bytes.
+    /// Like [`Self::call`], with a response limit of `answer_max` bytes.
     pub(super) async fn call_up_to(
         &self,
         method: &str,
@@ -134,7 +134,7 @@ fn now() -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(SystemClock::shared().now_ms())
 }
 
-/// The code of an S3 error, or the beginning of whatever was answered.
+/// The code of an S3 error, or else the start of the response.
 pub(super) fn reason(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
     error_code(&text).unwrap_or(&text).chars().take(REASON_MAX).collect()

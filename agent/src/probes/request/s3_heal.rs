@@ -1,5 +1,5 @@
-//! A heal of everything on an S3 server: begun once, then its results are taken until it ends. What a server has to tell
-//! stays in its memory until it is taken, and it pauses at 1,000 results. Judges nothing.
+//! Starts a full heal on an S3 server and collects its results. The server buffers results until they are fetched, and
+//! pauses the heal at 1,000.
 
 use std::time::Duration;
 
@@ -9,15 +9,15 @@ use tokio::time::{Instant, sleep};
 
 use super::s3_caller::{Caller, reason};
 
-/// Largest answer that is read: 1,000 results of a set of 16 drives.
+/// Maximum response size: 1,000 results for a set of 16 drives.
 const BODY_MAX: usize = 8 << 20;
-/// Longest name that is told, in characters.
+/// Maximum length of a reported name, in characters.
 const NAME_MAX: usize = 200;
-/// Between two looks at a heal that runs.
+/// Interval between polls of a running heal.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Kept of the time for the answer's way back.
+/// The part of the timeout that is reserved for returning the result.
 const MARGIN: Duration = Duration::from_secs(3);
-/// A server answers this start for a heal that it does not know, and calls it finished.
+/// The start time that a server returns for an unknown heal, which it also reports as finished.
 const NEVER: &str = "0001-01-01";
 /// In MinIO's detail of an object that was deleted during the heal. The result has no error code.
 const DELETED: &str = "not found";
@@ -67,12 +67,12 @@ impl Drives {
 }
 
 impl Item {
-    /// An object of a user, not of the servers' own book-keeping.
+    /// Whether this is user data: neither the server's metadata nor in the bucket `except`.
     fn counts(&self, except: &str) -> bool {
         self.bucket != except && !self.bucket.starts_with('.')
     }
 
-    /// Every drive that is there has its part, or it was deleted meanwhile.
+    /// Whether every online drive has its part of the object, or the object has been deleted.
     fn is_whole(&self) -> bool {
         let deleted = self.detail.contains(DELETED);
         let lacking = || self.after.count(|state| state != "ok" && state != "offline");
@@ -86,7 +86,7 @@ impl Item {
 }
 
 impl Progress {
-    /// How it ended, if it did.
+    /// The final state, or `None` while the heal runs.
     fn end(&self) -> Option<&'static str> {
         match self.summary.as_str() {
             "finished" if self.since.starts_with(NEVER) => Some("gone"),
@@ -97,14 +97,14 @@ impl Progress {
     }
 }
 
-/// What came of a heal so far.
+/// The results of a heal so far.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Tally {
-    /// Objects that lay on fewer drives before.
+    /// Objects that are now on more drives.
     healed: u64,
-    /// Objects that a drive that is there still lacks.
+    /// Objects that an online drive still lacks.
     failed: u64,
-    /// One of these.
+    /// The first failed object.
     first: String,
 }
 
@@ -128,7 +128,7 @@ impl Tally {
     }
 }
 
-/// Begins a heal, in place of one that runs. Answer = JSON with its `token`.
+/// Starts a heal, replacing a running one. Returns JSON with its `token`.
 pub(super) async fn begin(caller: &Caller) -> Result<String, String> {
     let options = json!({
         "recursive": true, "dryRun": false, "remove": false, "recreate": false, "scanMode": 1, "updateParity": false,
@@ -140,7 +140,7 @@ pub(super) async fn begin(caller: &Caller) -> Result<String, String> {
     Ok(json!({ "token": begun.token }).to_string())
 }
 
-/// Takes results until the heal ends or the time is over. Nothing of the bucket `except` counts.
+/// Collects results until the heal ends or `limit` is reached. The bucket `except` is ignored.
 pub(super) async fn follow(
     caller: &Caller,
     token: &str,

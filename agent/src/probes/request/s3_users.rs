@@ -11,7 +11,7 @@ use zip::write::SimpleFileOptions;
 use super::s3_caller::Caller;
 use crate::container::secrets::SecretMap;
 
-/// What the server wants to read as the time of a mapping; it keeps it and decides nothing by it.
+/// The timestamp of a policy mapping. The server requires and stores it, but does not use it.
 const UPDATED_AT: &str = "2026-01-01T00:00:00Z";
 
 /// MinIO's status for an administrative request that it does not know.
@@ -39,7 +39,7 @@ fn check_result(body: &[u8]) -> Result<(), String> {
     })
 }
 
-/// Users and what they may do. Policies themselves are made beforehand.
+/// The import archive of users and their policy mappings. The policies must already exist.
 fn archive(users: &[S3User], secrets: &SecretMap) -> Result<Vec<u8>, String> {
     let mut logins: BTreeMap<&str, Value> = BTreeMap::new();
     let mut mappings: BTreeMap<&str, Value> = BTreeMap::new();

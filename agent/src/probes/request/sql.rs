@@ -60,7 +60,7 @@ async fn connect(target: &Target, ask: &SqlAsk, limit: Duration) -> Result<Sessi
     };
     let (client, connection) = match (login(password).await?, target.previous(&ask.secret)) {
         (Ok(connected), _) => connected,
-        // The server has not been given the new one yet.
+        // The server may not have the new password yet.
         (Err(_), Some(previous)) => login(previous).await??,
         (Err(refused), None) => return Err(refused),
     };
@@ -87,7 +87,7 @@ async fn query(mut session: Session, statement: &str, kept: &mut Option<Session>
     })
 }
 
-/// The server's own words: the driver's `Display` is only "db error".
+/// The server's error message. The driver's `Display` prints only "db error".
 fn text(error: &tokio_postgres::Error) -> String {
     error.as_db_error().map_or_else(
         || {

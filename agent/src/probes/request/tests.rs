@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::*;
 use crate::container::runtime::fake::Fake;
 
-/// Answers each request on a connection of its own with the next body; gives back what it was sent.
+/// Serves one body per connection, and returns the received requests.
 async fn serve(listener: Listener, bodies: Vec<String>) -> Vec<String> {
     serve_codes(listener, bodies.into_iter().map(|body| (200, body)).collect()).await
 }
@@ -160,7 +160,7 @@ async fn several_are_asked_at_once_and_who_is_silent_is_left_out() {
     assert_eq!((answer.ok, answer.body.as_str()), (true, r#"{"json":{"synced":true},"text":"yes"}"#));
 }
 
-/// Asks `a` and `b` of a Redis that lets everybody in, and answers each of them so only after a while.
+/// Sends commands `a` and `b` to a fake Redis that accepts any login and delays each reply by `after`.
 async fn ask_redis(after: Duration, answers: [&str; 2]) -> Answer {
     let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -201,7 +201,7 @@ async fn what_redis_refuses_is_no_success() {
     assert_eq!(answer.body, r#"{"a":{"error":"MOVED 1 10.0.0.2:6379"},"b":7}"#);
 }
 
-/// Its client gave up each command after half a second. A busy master counted as one that hangs, and was replaced.
+/// With the client's default of 500 ms per command, a busy primary would count as hung and be replaced.
 #[tokio::test]
 async fn a_busy_redis_has_the_time_that_the_question_has() {
     let answer = ask_redis(Duration::from_millis(700), [":1\r\n", ":2\r\n"]).await;

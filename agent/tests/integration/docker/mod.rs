@@ -1,6 +1,6 @@
-//! The agent against a real Docker Engine: everything that hands of others may do is repaired, foreign things stay.
+//! Tests the agent against a real Docker Engine: manual changes are repaired, and foreign resources are left alone.
 //!
-//! Needs root, an engine (`DOCKER_HOST` or the default socket), its CLI and a static busybox; skips loudly without.
+//! Needs root, Docker (`DOCKER_HOST` or the default socket), its CLI and a static busybox. Otherwise skipped with a message.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -51,7 +51,7 @@ fn docker(arguments: &[&str]) -> Result<String, String> {
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
-/// An image of one static program, made without a registry.
+/// Builds a busybox image without a registry.
 fn image(dir: &Path) -> Result<(), String> {
     let root = dir.join("root");
     std::fs::create_dir_all(root.join("bin")).map_err(|e| e.to_string())?;
@@ -227,7 +227,7 @@ async fn hands_of_others_are_repaired_and_foreign_things_stay() {
     rustix::mount::unmount(dir.path().join("run"), rustix::mount::UnmountFlags::DETACH).ok();
 }
 
-/// Output, error and exit code of a program that hears these words; the operator stays unless `leaves`.
+/// Runs a command with this input, and returns its output, errors and exit code. With `leaves`, the client disconnects.
 async fn converse(
     engine: &DockerEngine,
     words: &[&str],
