@@ -12,7 +12,7 @@ use muster_model::image::{IMAGE_MAX, IMAGE_NAMES_MAX, PushState, is_digest};
 use muster_model::plan::mark_of;
 
 use super::Leader;
-use super::pins::Backoff;
+use super::throttle::Throttle;
 use crate::leader::image_queries::{ask, survey};
 use crate::leader::pushes::{Order, Purpose};
 use crate::lifecycle::run::Parts;
@@ -38,7 +38,7 @@ impl Drop for Spooled<'_> {
 
 impl Leader {
     pub(super) async fn copy_images(&self) {
-        let mut backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(600));
+        let mut throttle = Throttle::new(Duration::from_secs(5), Duration::from_secs(600));
         let mut attempts = 0;
         loop {
             tokio::time::sleep(PERIOD).await;
@@ -58,7 +58,7 @@ impl Leader {
                 self.waiting_for_images(),
                 self.images_mark(),
             ));
-            if !backoff.is_due(inputs, self.parts.clock.monotonic()) {
+            if !throttle.is_due(inputs, self.parts.clock.monotonic()) {
                 continue;
             }
             let survey = survey(&self.parts, &state, [WRITER_IMAGE.to_owned()].into(), SURVEY).await;

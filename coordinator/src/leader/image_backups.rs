@@ -19,7 +19,7 @@ use super::Leader;
 use super::backup_member::{self, UNAVAILABLE, error};
 use super::copies::{STAGE, SURVEY};
 use super::image_queries::survey;
-use super::pins::Backoff;
+use super::throttle::Throttle;
 
 const POLL: Duration = Duration::from_secs(2);
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -86,13 +86,13 @@ impl Leader {
     }
 
     pub(super) async fn restore_images(&self) {
-        let mut backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
+        let mut throttle = Throttle::new(Duration::from_secs(5), Duration::from_secs(300));
         loop {
             tokio::time::sleep(POLL).await;
             let state = self.parts.replica.state();
             let (lost, mut unrestored) = (backups::lost(&state), BTreeMap::new());
             let is_due =
-                backoff.is_due(mark_of(&(&lost, backup_member::find(&state))), self.parts.clock.monotonic());
+                throttle.is_due(mark_of(&(&lost, backup_member::find(&state))), self.parts.clock.monotonic());
             if !is_due {
                 continue;
             }

@@ -26,6 +26,7 @@ mod route_secrets;
 pub mod sessions;
 mod state_copies;
 pub mod tag_cache;
+mod throttle;
 
 pub use liveness::Heard;
 

@@ -9,6 +9,7 @@ use muster_core::state::notifications::NotifyChange;
 use muster_model::ids::Name;
 use muster_model::spec::{ReceiverKind, ReceiverSpec, declared_secret};
 use muster_model::view::Notification;
+use muster_runtime::backoff::Backoff;
 use muster_runtime::simulated;
 use tokio::time::sleep;
 
@@ -70,7 +71,8 @@ impl Leader {
     }
 
     async fn deliver_to(&self, name: &Name, receiver: &ReceiverSpec) {
-        let (mut backoff, is_heartbeat) = (SPACING, receiver.kind == ReceiverKind::Heartbeat);
+        let is_heartbeat = receiver.kind == ReceiverKind::Heartbeat;
+        let mut backoff = Backoff::new(SPACING * 2, BACKOFF_MAX);
         loop {
             let Some(message) = self.next_message(name, is_heartbeat).await else {
                 sleep(CHECK / 2).await;
@@ -78,7 +80,12 @@ impl Leader {
             };
             let failure = notify::send(&self.parts, receiver, &message).await.err();
             let done = (!is_heartbeat && failure.as_ref().is_none_or(|it| it.is_final)).then_some(message.id);
-            backoff = if done.is_some() { SPACING } else { BACKOFF_MAX.min(backoff * 2) };
+            let delay = if done.is_some() {
+                backoff.reset();
+                SPACING
+            } else {
+                backoff.next_delay()
+            };
             let (error, demanded) = failure.map(|it| (it.text, it.retry_after)).unzip();
             if done.is_some() || self.parts.replica.state().notifications.errors.get(name) != error.as_ref() {
                 self.propose(CommandKind::Notify(Box::new(NotifyChange::Delivery {
@@ -88,7 +95,7 @@ impl Leader {
                 })))
                 .await;
             }
-            sleep(demanded.unwrap_or_default().max(if is_heartbeat { HEARTBEAT } else { backoff })).await;
+            sleep(demanded.unwrap_or_default().max(if is_heartbeat { HEARTBEAT } else { delay })).await;
         }
     }
 

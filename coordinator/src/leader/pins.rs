@@ -13,6 +13,7 @@ use muster_model::observed::{ContainerState, Refusal};
 use muster_model::plan::mark_of;
 
 use super::Leader;
+use super::throttle::Throttle;
 use crate::leader::image_queries::{resolve, survey};
 
 /// Longest wait for the hosts' inventories, and for a registry.
@@ -20,31 +21,6 @@ const SURVEY: Duration = Duration::from_secs(5);
 const REGISTRY: Duration = Duration::from_secs(25);
 /// Changes within this time are handled together.
 const GATHER: Duration = Duration::from_millis(100);
-
-/// Repeats work with growing intervals while its inputs stay the same.
-pub(super) struct Backoff {
-    inputs: u64,
-    wait: Duration,
-    due: Duration,
-    limits: (Duration, Duration),
-}
-
-impl Backoff {
-    pub(super) const fn new(first: Duration, longest: Duration) -> Self {
-        Self { inputs: 0, wait: first, due: Duration::ZERO, limits: (first, longest) }
-    }
-
-    pub(super) fn is_due(&mut self, inputs: u64, now: Duration) -> bool {
-        if inputs != self.inputs {
-            (self.inputs, self.wait) = (inputs, self.limits.0);
-        } else if now < self.due {
-            return false;
-        }
-        self.due = now + self.wait;
-        self.wait = (self.wait * 2).min(self.limits.1);
-        true
-    }
-}
 
 impl Leader {
     pub(super) async fn pin_images(&self) {
@@ -55,7 +31,7 @@ impl Leader {
             tokio::time::sleep(super::TICK).await;
         }
         let mut applied = self.parts.consensus.watch_applied();
-        let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+        let mut throttle = Throttle::new(Duration::from_secs(1), Duration::from_secs(30));
         loop {
             applied.mark_unchanged();
             let state = self.parts.replica.state();
@@ -70,7 +46,7 @@ impl Leader {
             let logins: Vec<_> = logins.map(|(_, row)| row.changed).collect();
             let inputs =
                 || mark_of(&(names, logins, state.spec().map(|spec| &spec.images), self.images_mark()));
-            if !open.is_empty() && backoff.is_due(inputs(), self.parts.clock.monotonic()) {
+            if !open.is_empty() && throttle.is_due(inputs(), self.parts.clock.monotonic()) {
                 Box::pin(self.pin(&state, open)).await;
             }
             drop(state);
@@ -149,19 +125,5 @@ impl Leader {
             pin: Pin { image, content },
         })
         .await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn work_is_repeated_less_and_less_often_until_its_inputs_change() {
-        let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(4));
-        let due: Vec<u64> =
-            (0..12).filter(|second| backoff.is_due(7, Duration::from_secs(*second))).collect();
-        assert_eq!(due, [0, 1, 3, 7, 11]);
-        assert!(backoff.is_due(8, Duration::from_secs(11)));
     }
 }

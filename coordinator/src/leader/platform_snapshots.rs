@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use super::Leader;
 use super::backup_member::{self, UNAVAILABLE, error};
-use super::pins::Backoff;
+use super::throttle::Throttle;
 
 /// Changes within this time go into one snapshot.
 const POLL: Duration = Duration::from_secs(2);
@@ -65,7 +65,7 @@ impl Leader {
 
     async fn save_snapshots(&self) {
         let clock = &self.parts.clock;
-        let mut backoff = Backoff::new(RETRY.0, RETRY.1);
+        let mut throttle = Throttle::new(RETRY.0, RETRY.1);
         let (mut indexed, mut digest) = (LogIndex(0), String::new());
         let (mut last_running, mut last_checked) = (clock.monotonic(), clock.monotonic());
         loop {
@@ -99,7 +99,7 @@ impl Leader {
                 is_due = !self.has_own_snapshot(&state, spec).await;
             }
             let inputs = mark_of(&(&digest, row.requests, row.last.as_ref().map(|last| last.at), member));
-            if !is_due || !backoff.is_due(inputs, now) {
+            if !is_due || !throttle.is_due(inputs, now) {
                 continue;
             }
             let change = match Box::pin(self.save(&state, spec, &digest)).await {
@@ -172,14 +172,14 @@ impl Leader {
     }
 
     async fn expire_lineages(&self) {
-        let mut backoff = Backoff::new(UPKEEP, UPKEEP);
+        let mut throttle = Throttle::new(UPKEEP, UPKEEP);
         loop {
             tokio::time::sleep(POLL * 5).await;
             let state = self.parts.replica.state();
             let Some(spec) = backup_spec(&state) else { continue };
             let mut expired = expired_lineages(&state, self.now());
             expired.retain(|(service, _)| state.platform_backup.has_key(service));
-            if !backoff.is_due(mark_of(&expired), self.parts.clock.monotonic()) {
+            if !throttle.is_due(mark_of(&expired), self.parts.clock.monotonic()) {
                 continue;
             }
             for (service, id) in expired {

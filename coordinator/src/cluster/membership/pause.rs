@@ -2,25 +2,34 @@
 
 use std::time::Duration;
 
+use muster_runtime::backoff::Backoff;
+
 /// The pause after the first transfer. Each later pause is twice as long.
 const SHORTEST: Duration = Duration::from_secs(5);
 /// The longest pause. The backoff resets once this much time has passed since a pause ended.
 const LONGEST: Duration = Duration::from_secs(60);
 
 /// The pause after the last transfer, by the monotonic clock.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Pause {
     end: Duration,
-    length: Duration,
+    backoff: Backoff,
+}
+
+impl Default for Pause {
+    fn default() -> Self {
+        Self { end: Duration::ZERO, backoff: Backoff::new(SHORTEST, LONGEST) }
+    }
 }
 
 impl Pause {
     /// Whether a transfer is allowed now. If so, starts the next pause.
     pub fn is_over(&mut self, now: Duration) -> bool {
-        let Some(rested) = now.checked_sub(self.end) else { return false };
-        let before = if rested > LONGEST { Duration::ZERO } else { self.length };
-        self.length = (before * 2).clamp(SHORTEST, LONGEST);
-        self.end = now + self.length;
+        let Some(idle) = now.checked_sub(self.end) else { return false };
+        if idle > LONGEST {
+            self.backoff.reset();
+        }
+        self.end = now + self.backoff.next_delay();
         true
     }
 }

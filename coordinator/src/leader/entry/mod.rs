@@ -19,6 +19,7 @@ use muster_core::state::Entry;
 use muster_core::state::format::FORMAT_4;
 use muster_model::ids::Name;
 use muster_model::spec::declared_secret;
+use muster_runtime::backoff::Backoff;
 use muster_runtime::secret::Secret;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -31,7 +32,7 @@ use crate::entry::{RateLimited, may_concern_host};
 const VERIFY_EVERY: Duration = Duration::from_secs(60);
 /// The same once after a change.
 const VERIFY_AFTER: Duration = Duration::from_secs(10);
-const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 /// Consecutive failures after which another host is chosen for a floating address.
 const REFUSALS_MAX: u32 = 3;
 const RECORD_ATTEMPTS: u32 = 20;
@@ -69,7 +70,7 @@ impl Leader {
     }
 
     async fn keep_duty(&self, (gateway, duty): (Name, Duty), mut changes: watch::Receiver<Wanted>) {
-        let (mut retry, mut is_new, mut failures) = (RETRY.0, true, 0_u32);
+        let (mut backoff, mut is_new, mut failures) = (RETRY, true, 0_u32);
         loop {
             let wanted = changes.borrow_and_update().clone();
             let result = self.perform(&gateway, duty, &wanted, is_new || failures > 0).await;
@@ -82,9 +83,11 @@ impl Leader {
             };
             let demanded = result.as_ref().err().and_then(|error| error.downcast_ref::<RateLimited>()?.0);
             let earliest = Instant::now() + demanded.unwrap_or_default();
-            let pause;
-            (pause, retry) = match result {
-                Ok(()) => (if is_new { VERIFY_AFTER } else { VERIFY_EVERY }, RETRY.0),
+            let pause = match result {
+                Ok(()) => {
+                    backoff.reset();
+                    if is_new { VERIFY_AFTER } else { VERIFY_EVERY }
+                }
                 Err(error) => {
                     self.record_entry(&gateway, |entry| duty.fail(entry, &error)).await.ok();
                     if let Wanted::Assignment { host, .. } = &wanted
@@ -94,11 +97,13 @@ impl Leader {
                     {
                         self.propose_command(&command).await;
                     }
-                    (retry, RETRY.1.min(retry * 2))
+                    backoff.next_delay()
                 }
             };
             is_new = timeout(pause, changes.changed()).await.is_ok();
-            retry = if is_new { RETRY.0 } else { retry };
+            if is_new {
+                backoff.reset();
+            }
             sleep_until(earliest).await;
         }
     }
