@@ -51,7 +51,7 @@ impl Stopped {
         self.identity.node
     }
 
-    /// The group that it was part of.
+    /// The name of the node's Raft group.
     #[must_use]
     pub fn platform(&self) -> &str {
         &self.identity.platform

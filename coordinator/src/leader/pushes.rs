@@ -26,7 +26,7 @@ const ABSENT: Duration = Duration::from_secs(15);
 const MUTE: Duration = Duration::from_secs(120);
 /// A client that has been silent for this long is considered gone.
 const IDLE: Duration = Duration::from_secs(120);
-/// An upload that is silent for so long holds up no other transfer. Pipelines are often cancelled.
+/// An upload that is silent for this long blocks no other transfer. Pipelines are often cancelled.
 const STALLED: Duration = Duration::from_secs(5);
 /// How long the result of a push is kept.
 const RESULTS: Duration = Duration::from_secs(600);

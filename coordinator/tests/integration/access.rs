@@ -1,4 +1,4 @@
-//! Every cell of role x RPC, from the proto descriptors: what the table says is what a caller gets.
+//! Checks the access table for every combination of role and RPC in the proto descriptors.
 
 #![allow(clippy::unwrap_used, reason = "helpers of a test program")]
 
@@ -51,7 +51,7 @@ fn certificate(role: Role, serial: &str, expired: bool) -> PeerCertificate {
     }
 }
 
-/// Written again here, by service and verb, so that a slip in the table is seen.
+/// The roles that may call a method. Deliberately duplicates the access table, to catch errors in it.
 fn expected(method: &str) -> Vec<Role> {
     use Role::{Admin, Agent, Coordinator, Deployer, Operator, Viewer};
     let (service, verb) = method.trim_start_matches('/').split_once('/').unwrap();

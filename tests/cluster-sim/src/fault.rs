@@ -1,4 +1,4 @@
-//! What goes wrong in a trial. Everything about it comes from the seed and from who leads.
+//! The faults injected in a trial. They depend only on the seed and on which node is the leader.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -6,33 +6,29 @@ use std::time::Duration;
 
 use muster_cluster_tests::random::Random;
 
-/// Most by which a clock is wrong: 50 minutes. Certificates begin an hour before they are made; one of a clock that is
-/// further ahead is good for nobody until then.
+/// The largest clock offset: 50 minutes. Certificates are backdated by an hour, so a clock that is further ahead would issue
+/// ones that are not yet valid.
 const CLOCK_MS: u64 = 50 * 60 * 1000;
 
-/// Which way nothing arrives any more.
+/// The direction in which a host's packets are dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
-    /// At the host.
     In,
-    /// From the host.
     Out,
-    /// Neither.
     Both,
 }
 
-/// What happens to hosts; they are numbers of coordinators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum What {
-    /// Packets between it and the others are lost; clients still reach it unless `alone`.
+    /// A partition from the other coordinators, and also from the clients if `alone`.
     Cut { way: Way, alone: bool },
-    /// Packets between it and the other coordinators arrive, but only at the end.
+    /// Packets to and from the other coordinators are delayed until the fault ends.
     Held,
-    /// The process ends at once; what it wrote reaches the disk.
+    /// The process is killed; its unsynced writes survive.
     Killed,
-    /// The process is asked to end, and hands over first.
+    /// The process shuts down gracefully, and transfers leadership first.
     Ended,
-    /// No power: nobody answers, and what was not synced is gone.
+    /// Power loss: the host stops responding and loses its unsynced writes.
     Dark,
     /// Each commit takes up to this many milliseconds.
     Slow(u64),
@@ -40,19 +36,17 @@ pub enum What {
     Clock(i64),
 }
 
-/// One fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// What.
     pub what: What,
-    /// To whom.
+    /// The indexes of the affected coordinators.
     pub hosts: Vec<usize>,
-    /// Until when, since the beginning of the trial.
+    /// When the fault ends, measured from the start of the trial.
     pub until: Duration,
 }
 
 impl Fault {
-    /// Another one, in a group of `count` of which `leader` leads.
+    /// A random fault in a group of `count` coordinators, biased towards the leader.
     pub fn random(random: &mut Random, count: usize, leader: Option<usize>, now: Duration) -> Self {
         let any = usize::try_from(random.below(count as u64)).unwrap_or_default();
         let host = leader.filter(|_| random.below(10) < 6).unwrap_or(any);
@@ -67,7 +61,7 @@ impl Fault {
             10 => What::Slow(30 + random.below(600)),
             _ => What::Clock(i64::try_from(random.below(2 * CLOCK_MS)).unwrap_or_default() - CLOCK_MS as i64),
         };
-        // Now and then the whole building loses its power, or all but one.
+        // Some power losses affect all hosts, or all but one.
         let hosts = match (&what, random.below(4)) {
             (What::Dark, 0) => (0..count).collect(),
             (What::Dark, 1) => (0..count).filter(|other| *other != any).collect(),
@@ -76,13 +70,13 @@ impl Fault {
         Self { what, hosts, until: now + Duration::from_millis(200 + random.below(3_800)) }
     }
 
-    /// Whether the programs of its hosts do not run.
+    /// Whether the fault stops the affected coordinators.
     #[must_use]
     pub const fn stops(&self) -> bool {
         matches!(self.what, What::Killed | What::Ended | What::Dark)
     }
 
-    /// Adds the ways on which nothing arrives because of it.
+    /// Adds the (source, destination) pairs whose packets this fault drops.
     pub fn cut(&self, coordinators: &[IpAddr], clients: &[IpAddr], out: &mut BTreeSet<(IpAddr, IpAddr)>) {
         let (way, alone) = match self.what {
             What::Cut { way, alone } => (way, alone),
@@ -102,7 +96,7 @@ impl Fault {
         }
     }
 
-    /// Adds the pairs of hosts between which packets wait because of it.
+    /// Adds the pairs of hosts whose packets this fault delays.
     pub fn hold(&self, coordinators: &[IpAddr], out: &mut BTreeSet<(IpAddr, IpAddr)>) {
         if self.what != What::Held {
             return;

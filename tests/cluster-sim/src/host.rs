@@ -1,4 +1,4 @@
-//! A host with the real agent, whose container engine is one in memory and whose network is always as it should be.
+//! A host that runs the real agent, with an in-memory container runtime and no network configuration.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -27,12 +27,11 @@ use muster_runtime::state_dir::create_private_dir;
 use muster_runtime::tasks::{OnError, TaskGroup};
 use tokio::time::sleep;
 
-/// The one image that there is.
+/// The only image available.
 pub const IMAGE: &str = "web:1";
-/// Between two tries to join.
+/// The delay between attempts to join.
 const AGAIN: Duration = Duration::from_millis(300);
 
-/// The host.
 pub struct Host {
     name: String,
     address: IpAddr,
@@ -50,11 +49,11 @@ impl NetworkKeeper for Fine {
 }
 
 impl Host {
-    /// Without a platform yet. `folder` is on a memory file system. The key is the host's identity: the platform looks at
-    /// hosts in its order.
+    /// A host that has not joined yet. `folder` must be on a tmpfs. The key determines the host's ID, and thus the order in
+    /// which the platform considers hosts.
     ///
     /// # Panics
-    /// There are no files to be had.
+    /// The state directory cannot be written.
     #[must_use]
     pub fn new(name: &str, address: IpAddr, folder: &Path, key: &NodeKey) -> Self {
         let (engine, dir) = (Arc::new(Fake::with_image(IMAGE)), folder.join(name));
@@ -63,10 +62,10 @@ impl Host {
         Self { name: name.to_owned(), address, dir, engine }
     }
 
-    /// Joins through one of these coordinators, then lives for ever.
+    /// Joins through one of these coordinators, then runs the agent indefinitely.
     ///
     /// # Errors
-    /// It cannot live.
+    /// The agent fails.
     pub async fn live(&self, operators: &[Operator]) -> anyhow::Result<()> {
         for operator in operators.iter().cycle() {
             match self.join(operator).await {

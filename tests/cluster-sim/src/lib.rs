@@ -1,5 +1,5 @@
-//! Real coordinators on a simulated network: their programs, TLS, Raft and the API for operators as they are; hosts,
-//! links, clocks and the log's disks from a seed. One trial a process.
+//! Runs real coordinators, including TLS, Raft and the operator API, in a simulation. Hosts, links, clocks and log disks are
+//! driven by a seed. A process can run only one trial.
 
 pub mod fault;
 pub mod host;
@@ -12,6 +12,6 @@ pub mod trial;
 
 pub use muster_consensus::{Disk, DiskFile};
 
-// The disk of the log's own tests; it cannot come from its crate, where only tests have it.
+// Included by path, because `muster-consensus` compiles it only for its own tests.
 #[path = "../../../coordinator/consensus/src/tests/sim_disk.rs"]
 pub mod sim_disk;

@@ -1,4 +1,4 @@
-//! `muster-cluster-sim`: runs trials, each in a process of its own, counts them, and says how to repeat one.
+//! `muster-cluster-sim`: runs each trial in its own process, and prints the results and how to reproduce a failure.
 
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Mutex;
@@ -9,7 +9,7 @@ use clap::{Parser, ValueEnum as _};
 use muster_cluster_sim::plant::Plant;
 use muster_cluster_sim::trial::Trial;
 
-/// Longest trial, in real time; most take some seconds.
+/// The limit for one trial, in real time. Most take a few seconds.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Real coordinators on a simulated network.
@@ -19,7 +19,7 @@ struct Arguments {
     /// A range of seeds, `A..B`, excluding B.
     #[arg(long, value_parser = range, required_unless_present = "seed")]
     seeds: Option<(u64, u64)>,
-    /// One seed.
+    /// Run only this seed.
     #[arg(long)]
     seed: Option<u64>,
     /// Print the full trace.
@@ -37,7 +37,7 @@ fn range(text: &str) -> Result<(u64, u64), String> {
     let (from, to) = text.split_once("..").ok_or("expected a range such as 0..20")?;
     let number = |text: &str| text.parse::<u64>().map_err(|e| e.to_string());
     let (from, to) = (number(from)?, number(to)?);
-    // To run none of them would count as a success.
+    // An empty range would pass without testing anything.
     if from < to { Ok((from, to)) } else { Err("the end must be greater than the first seed".to_owned()) }
 }
 
@@ -49,18 +49,18 @@ fn main() -> ExitCode {
     }
 }
 
-/// In this process.
+/// Runs one seed in this process.
 fn one(seed: u64, arguments: &Arguments) -> ExitCode {
     if let Ok(filter) = std::env::var("RUST_LOG") {
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     }
-    // A task that is busy for ever stops the simulated clock.
+    // A watchdog in real time, because a busy loop stops the simulated clock.
     std::thread::spawn(move || {
         std::thread::sleep(LIMIT);
         println!("{seed}: FAILED: still running after {LIMIT:?}: a task may be retrying without a delay");
         std::process::exit(1);
     });
-    // On memory: agents want it, and syncs cost nothing.
+    // Agents require a tmpfs, and it makes syncs free.
     let folder = tempfile::tempdir_in("/dev/shm").expect("a directory can be made");
     match Trial::run(seed, folder.path(), arguments.plant, arguments.trace) {
         Ok(outcome) => {
@@ -79,7 +79,7 @@ fn one(seed: u64, arguments: &Arguments) -> ExitCode {
     }
 }
 
-/// The last line that a process says about this seed, and whether it was content.
+/// Runs one seed in a child process. Returns whether it passed, and its output.
 fn run(seed: u64, plant: Option<Plant>) -> (bool, String) {
     let program = std::env::current_exe().expect("this program has a path");
     let mut command = Command::new(program);
@@ -89,7 +89,7 @@ fn run(seed: u64, plant: Option<Plant>) -> (bool, String) {
     }
     let output = command.output().expect("this program can be started again");
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    // A panic of a coordinator says why on the other stream.
+    // A panic is reported on standard error.
     let said =
         if out.is_empty() { err.lines().take(3).collect::<Vec<_>>().join(" ") } else { out.into_owned() };
     (output.status.success(), said.trim_end().to_owned())
@@ -109,7 +109,7 @@ fn check(seed: u64, arguments: &Arguments) -> Result<String, String> {
     Ok(said)
 }
 
-/// Each in a process of its own, on all cores.
+/// Runs a range of seeds in child processes, on all cores.
 fn many((from, to): (u64, u64), arguments: &Arguments) -> ExitCode {
     let (next, failures) = (AtomicU64::new(from), Mutex::new(Vec::new()));
     let begun = std::time::Instant::now();

@@ -1,4 +1,4 @@
-//! One simulated host with a real coordinator: joins when there is no directory yet, then runs until it is stopped.
+//! A simulated host with a real coordinator, which joins if necessary and runs until it is stopped.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -19,17 +19,15 @@ use tokio::time::sleep;
 use crate::network::Network;
 use crate::sim_disk::SimDisk;
 
-/// How long it may take to hand over.
+/// Timeout of the leadership transfer at shutdown.
 const HANDOVER: Duration = Duration::from_secs(3);
 
-/// Between two tries to join.
+/// The delay between attempts to join.
 const AGAIN: Duration = Duration::from_millis(300);
 
-/// What is known of a coordinator from outside.
+/// The trial's handle to a coordinator, which outlives its restarts.
 pub struct Member {
-    /// Its name.
     pub name: String,
-    /// Where it listens.
     pub address: SocketAddr,
     dir: PathBuf,
     context: PathBuf,
@@ -57,7 +55,7 @@ impl Member {
         }
     }
 
-    /// Makes the platform here.
+    /// Runs `init` on this coordinator.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -72,13 +70,13 @@ impl Member {
         init::init(&DataDir::new(&self.dir), &wish)
     }
 
-    /// The first administrator at this coordinator.
+    /// A client of this coordinator with the first administrator's context.
     #[must_use]
     pub fn operator(&self) -> Operator {
         Operator::new(&self.context, self.address, &SystemClock::shared())
     }
 
-    /// What runs here now; absent = nothing.
+    /// The coordinator's components, while it is running.
     #[must_use]
     pub fn parts(&self) -> Option<Parts> {
         lock(&self.parts).clone()
@@ -90,33 +88,33 @@ impl Member {
         lock(&self.log).clone()
     }
 
-    /// To be called when its host stops: `log` is what the next start finds.
+    /// Records that the host has stopped. `log` is the disk for its next start.
     pub fn stopped(&self, log: SimDisk) {
         *lock(&self.log) = log;
         lock(&self.parts).take();
     }
 
-    /// Asks the program to end, as a service manager does.
+    /// Requests a graceful shutdown, like SIGTERM.
     pub fn end(&self) {
         self.end.notify_waiters();
     }
 
-    /// Whether a coordinator lives here.
+    /// Whether `init` or `join` has completed.
     #[must_use]
     pub fn is_joined(&self) -> bool {
         DataDir::new(&self.dir).is_joined()
     }
 
-    /// Whether the coordinator that lived here knows that it was taken out.
+    /// Whether the coordinator has recorded its own removal.
     #[must_use]
     pub fn is_removed(&self) -> bool {
         DataDir::new(&self.dir).removed().is_ok_and(|why| why.is_some())
     }
 
-    /// The host's program. `others` are asked to let it join.
+    /// The host's main task. It joins through `others`.
     ///
     /// # Errors
-    /// It ended, and neither was it asked to nor taken out.
+    /// The coordinator stopped for a reason other than a shutdown or its removal.
     pub async fn run(self: Arc<Self>, network: Network, others: Vec<Arc<Self>>) -> anyhow::Result<()> {
         network.here(self.address.ip());
         let ended = self.serve(&others).await;
@@ -138,7 +136,7 @@ impl Member {
         let _lock = home.lock()?;
         let snapshots = Schedule { every: Duration::from_secs(3600), keep: 0 };
         let wish = RunOptions { listen: None, advertise: None, snapshots };
-        // Often, so that a coordinator that was away needs one.
+        // Snapshot often, so that a coordinator that was offline must catch up from a snapshot.
         let policy = SnapshotPolicy {
             entries: 60,
             min_interval: Duration::from_secs(1),

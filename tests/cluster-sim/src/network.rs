@@ -1,4 +1,4 @@
-//! The world of a trial: turmoil's network, one clock, disks that take their time, numbers from the seed.
+//! A trial's environment: turmoil's network, simulated clocks, disk latency and seeded randomness.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -13,28 +13,28 @@ use turmoil::net::{TcpListener, TcpStream};
 
 /// The clock before the first step, milliseconds since 1970: 18 May 2033.
 pub const EPOCH_MS: u64 = 2_000_000_000_000;
-/// How long a commit takes on a good disk, milliseconds.
+/// The commit latency of a healthy disk, in milliseconds.
 const COMMIT_MS: u64 = 2;
 
-/// Shared by the world and by who plans the faults.
+/// The environment, shared by the simulated hosts and the fault injector.
 #[derive(Debug, Clone)]
 pub struct Network(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
     random: Random,
-    /// Which host a runtime is.
+    /// The host of each Tokio runtime.
     hosts: HashMap<Id, IpAddr>,
-    /// From where to where nothing arrives.
+    /// The (source, destination) pairs whose packets are dropped.
     cut: BTreeSet<(IpAddr, IpAddr)>,
     /// Longest commit on a slow disk, milliseconds.
     slow: BTreeMap<IpAddr, u64>,
-    /// By how much a clock is wrong, milliseconds.
+    /// Clock offsets, in milliseconds.
     clocks: BTreeMap<IpAddr, i64>,
 }
 
 impl Network {
-    /// All hosts reach each other.
+    /// An environment without faults.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let (hosts, cut) = (HashMap::new(), BTreeSet::new());
@@ -46,22 +46,19 @@ impl Network {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// To be called by each program first: its runtime is this host.
+    /// Associates the current runtime with a host. Each simulated process must call this first.
     pub fn here(&self, host: IpAddr) {
         self.lock().hosts.insert(Handle::current().id(), host);
     }
 
-    /// Nothing arrives on these ways.
     pub fn set_cut(&self, cut: BTreeSet<(IpAddr, IpAddr)>) {
         self.lock().cut = cut;
     }
 
-    /// These disks are slow.
     pub fn set_slow(&self, slow: BTreeMap<IpAddr, u64>) {
         self.lock().slow = slow;
     }
 
-    /// These clocks are wrong.
     pub fn set_clocks(&self, clocks: BTreeMap<IpAddr, i64>) {
         self.lock().clocks = clocks;
     }
@@ -128,7 +125,7 @@ impl World for Network {
             let from = self.host();
             match TcpStream::connect(address).await {
                 Ok(stream) => Ok(Box::new(stream) as Box<dyn Socket>),
-                // Turmoil says "refused" at once for what a cut swallows; a real host hears nothing.
+                // Turmoil refuses connections across a partition immediately, whereas a real one would hang.
                 Err(_) if self.is_cut(from, address.ip()) => std::future::pending().await,
                 Err(error) => Err(error),
             }

@@ -1,6 +1,5 @@
-//! What must hold at every moment, seen from outside: one state at each place of the log, nothing that was applied is
-//! taken back, and no vote that made a leader is forgotten. Two leaders in one term are no mistake: votes order them by
-//! their numbers, too.
+//! Invariants checked at every step: all nodes have the same state at each log index, the applied index never decreases, and
+//! no vote that elected a leader is lost. Two leaders in one term are legal, because votes are also ordered by node ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -8,14 +7,14 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use muster_coordinator::lifecycle::run::Parts;
 use muster_core::state::format::encode_state;
 
-/// What was seen so far.
+/// The observations so far.
 #[derive(Debug, Default)]
 pub struct Oracle {
-    /// Who led, in which term.
+    /// The (term, coordinator) of every leader.
     leaders: BTreeSet<(u64, usize)>,
-    /// Digest of the state at a place of the log, and who had it first.
+    /// The state's digest at each log index, and the first coordinator that reached it.
     states: BTreeMap<u64, (u64, usize)>,
-    /// Leader, term and place of each coordinator when it was last looked at.
+    /// Each coordinator's last observed leader, term and applied index.
     seen: BTreeMap<usize, (Option<u64>, u64, u64)>,
 }
 
@@ -27,10 +26,10 @@ fn digest(parts: &Parts) -> (u64, u64) {
 }
 
 impl Oracle {
-    /// Looks at a coordinator that runs; what changed there, if anything did.
+    /// Checks a running coordinator. Returns a trace line if anything changed.
     ///
     /// # Errors
-    /// What must never happen.
+    /// An invariant is violated.
     pub fn look(&mut self, who: usize, parts: &Parts) -> Result<Option<String>, String> {
         let leadership = *parts.consensus.watch_leadership().borrow();
         let applied = *parts.consensus.watch_applied().borrow();
@@ -54,14 +53,14 @@ impl Oracle {
         Ok(Some(format!("{who}: leader {leader}, term {term}, entry {applied}")))
     }
 
-    /// To be asked while all of a group run: a majority remembers the term of the newest leader, for it voted in it.
+    /// Checks that a majority remembers the latest leader's term, in which it must have voted. Skipped unless all nodes run.
     ///
     /// # Errors
-    /// It does not.
+    /// A vote was lost.
     pub fn votes(&self, group: usize) -> Result<(), String> {
         let newest = self.leaders.last().map_or(0, |(term, _)| *term);
         let terms: Vec<u64> = self.seen.values().map(|(_, term, _)| *term).collect();
-        // One that has just begun has not read its own yet.
+        // A node that has just started has not loaded its term yet.
         if terms.len() < group || terms.contains(&0) {
             return Ok(());
         }
@@ -74,7 +73,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// A coordinator stopped: it may begin further back.
+    /// Records that a coordinator has stopped. It may restart at a lower applied index.
     pub fn stopped(&mut self, who: usize) {
         self.seen.remove(&who);
     }
@@ -85,7 +84,7 @@ impl Oracle {
         self.leaders.len()
     }
 
-    /// The furthest place of the log that anybody had applied.
+    /// The highest index that any node has applied.
     #[must_use]
     pub fn furthest(&self) -> u64 {
         self.states.last_key_value().map_or(0, |(index, _)| *index)

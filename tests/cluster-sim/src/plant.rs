@@ -1,4 +1,4 @@
-//! Bugs of a log's store that can be planted, to see that a trial notices them.
+//! Storage bugs that can be injected, to verify that trials detect them.
 
 use std::io;
 
@@ -7,28 +7,26 @@ use clap::ValueEnum;
 use crate::Disk as _;
 use crate::sim_disk::SimDisk;
 
-/// How each commit in a segment begins.
+/// The magic number of a frame, which holds one commit.
 const FRAME: [u8; 4] = 0x4d46_7231_u32.to_le_bytes();
-/// Longest commit, in bytes, that holds votes and marks but no entry.
+/// The largest frame body, in bytes, that holds only votes and other metadata.
 const WITHOUT_ENTRY: u32 = 20;
 
-/// A bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Plant {
-    /// Nothing that is synced is durable: a host without power begins again where the trial began.
+    /// Syncs persist nothing, so a power loss discards all writes since the trial started.
     SkippedSync,
-    /// The last three commits before a loss of power are gone although they were synced, and nobody is told: entries that
-    /// were acknowledged, or a vote.
+    /// A power loss silently discards the last three synced commits, with their acknowledged entries or votes.
     CutTail,
-    /// As [`Plant::CutTail`], but only what was voted since the last entry is forgotten.
+    /// A power loss silently discards the votes since the last entry.
     LostVote,
 }
 
 impl Plant {
-    /// What a host finds on its disk, whose power was cut.
+    /// Applies the bug to a disk after a power loss.
     ///
     /// # Errors
-    /// The disk is not one of a log.
+    /// The disk contains no log.
     pub fn spoil(self, disk: &SimDisk) -> io::Result<()> {
         match self {
             Self::SkippedSync => disk.skip_syncs(),
@@ -41,7 +39,7 @@ impl Plant {
     }
 }
 
-/// Takes the last commits off the newest segment: as many as `count` says when it is told the lengths of all of them.
+/// Erases the last frames of the newest segment. `count` receives all frame lengths and returns how many to erase.
 fn cut_tail(disk: &SimDisk, count: impl Fn(&[u32]) -> usize) -> io::Result<()> {
     let names = disk.list()?;
     let newest = names.iter().rfind(|name| name.starts_with("log-")).ok_or(io::ErrorKind::NotFound)?;
@@ -50,7 +48,7 @@ fn cut_tail(disk: &SimDisk, count: impl Fn(&[u32]) -> usize) -> io::Result<()> {
     file.read_at(&mut bytes, 0)?;
     let frames: Vec<usize> =
         (0..bytes.len()).step_by(8).filter(|at| bytes[*at..].starts_with(&FRAME)).collect();
-    // The first one of a segment must stay: without it the segment is none.
+    // Keep the first frame, without which the segment is invalid.
     let frames = frames.get(1..).unwrap_or_default();
     let length =
         |at: &usize| u32::from_le_bytes([bytes[at + 4], bytes[at + 5], bytes[at + 6], bytes[at + 7]]);

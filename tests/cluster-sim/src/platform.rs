@@ -1,4 +1,4 @@
-//! Simulated hosts with coordinators and clients, and what goes wrong with them. Decides nothing about a trial's course.
+//! Runs the simulated coordinators and clients, and applies faults to them. The trial decides what happens when.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -19,7 +19,7 @@ use crate::plant::Plant;
 use crate::sim_disk::SimDisk;
 
 const PORT: u16 = 7400;
-/// Longest wait of a packet.
+/// The maximum packet latency.
 const LATENCY: Duration = Duration::from_millis(12);
 
 type Ways = BTreeSet<(IpAddr, IpAddr)>;
@@ -27,16 +27,15 @@ type Ways = BTreeSet<(IpAddr, IpAddr)>;
 /// Whether a client has ended.
 pub type Ended = Box<dyn Fn() -> bool>;
 
-/// The hosts.
+/// The simulated hosts and their active faults.
 pub struct Platform {
     sim: Sim<'static>,
     network: Network,
     folder: PathBuf,
-    /// Coordinators, in the order in which they began.
+    /// The coordinators, in the order in which they were added.
     pub members: Vec<Arc<Member>>,
     coordinators: Vec<IpAddr>,
     clients: Vec<IpAddr>,
-    /// What must hold.
     pub oracle: Oracle,
     faults: Vec<Fault>,
     cut: Ways,
@@ -47,7 +46,7 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// Without any host. Directories of coordinators go into `folder`.
+    /// An empty platform. The coordinators' data directories are created in `folder`.
     #[must_use]
     pub fn new(seed: u64, network: Network, folder: &Path, plant: Option<Plant>, verbose: bool) -> Self {
         let sim = turmoil::Builder::new()
@@ -74,13 +73,13 @@ impl Platform {
         }
     }
 
-    /// Time since the beginning.
+    /// The simulated time since the start.
     #[must_use]
     pub fn now(&self) -> Duration {
         self.sim.elapsed()
     }
 
-    /// Something that happened, for the trace.
+    /// Adds a line to the trace.
     pub fn note(&mut self, what: &str) {
         let line = format!("{:>6} ms {what}", self.now().as_millis());
         line.hash(&mut self.trace);
@@ -89,16 +88,16 @@ impl Platform {
         }
     }
 
-    /// Digest of everything that was noted.
+    /// The digest of the trace.
     #[must_use]
     pub fn trace(&self) -> u64 {
         self.trace.finish()
     }
 
-    /// Starts another host with a coordinator; the first one makes the platform, the others join.
+    /// Adds a coordinator. The first one creates the platform, and later ones join it.
     ///
     /// # Panics
-    /// There are no files to be had.
+    /// The data directory cannot be written.
     pub fn start_next(&mut self) {
         let others = self.members.clone();
         let number = u8::try_from(others.len() + 1).unwrap_or(u8::MAX);
@@ -116,7 +115,7 @@ impl Platform {
         });
     }
 
-    /// How many coordinators there are, and how many have a vote, as the leader says.
+    /// The numbers of members and voters, according to the leader.
     #[must_use]
     pub fn group(&self) -> (usize, usize) {
         let statuses = self.members.iter().filter_map(|member| Some(member.parts()?.consensus.status()));
@@ -126,7 +125,7 @@ impl Platform {
         leading.map(count).max().unwrap_or_default()
     }
 
-    /// What the platform says that happened, without specs and sessions of clients.
+    /// The platform's events as text, except `spec-applied`.
     #[must_use]
     pub fn history(&self) -> String {
         let Some(parts) = self.members.iter().find_map(|member| member.parts()) else { return String::new() };
@@ -136,7 +135,7 @@ impl Platform {
         events.map(|event| format!("{:>6} ms {}: {}\n", line(event.at.0), event.about, event.text)).collect()
     }
 
-    /// Which coordinator leads, as it thinks itself.
+    /// The first coordinator that considers itself the leader.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
         let leads = |member: &Arc<Member>| {
@@ -152,7 +151,7 @@ impl Platform {
         IpAddr::from(Ipv4Addr::new(10, 0, 1, number))
     }
 
-    /// Lets a client do something on a host of its own, with an operator at each coordinator that there is now.
+    /// Runs `work` on a new host, with a client for each current coordinator.
     pub fn client(&mut self, work: impl AsyncFnOnce(&[Operator]) + 'static) -> Ended {
         let host = self.next_client();
         self.clients.push(host);
@@ -169,10 +168,10 @@ impl Platform {
         Box::new(move || alive.strong_count() == 0)
     }
 
-    /// Steps on until something is so.
+    /// Advances the simulation until a condition holds.
     ///
     /// # Errors
-    /// It is not so in time, or something happened that must not.
+    /// It times out, or a step fails.
     pub fn until(
         &mut self,
         what: &str,
@@ -189,10 +188,10 @@ impl Platform {
         Ok(())
     }
 
-    /// One millisecond.
+    /// Advances the simulation by one millisecond.
     ///
     /// # Errors
-    /// Something happened that must not.
+    /// A host failed, or an invariant is violated.
     pub fn step(&mut self) -> Result<(), String> {
         self.sim.step().map_err(|error| format!("{} ms: {error}", self.now().as_millis()))?;
         for at in 0..self.members.len() {
@@ -208,13 +207,13 @@ impl Platform {
         Ok(())
     }
 
-    /// How many faults last.
+    /// The number of active faults.
     #[must_use]
     pub const fn faults(&self) -> usize {
         self.faults.len()
     }
 
-    /// Lets something go wrong; false if one of its hosts is stopped already.
+    /// Injects a fault. Returns `false` without doing so if one of its hosts is already stopped.
     pub fn begin(&mut self, fault: Fault) -> bool {
         let is_stopped = |host: &usize| self.faults.iter().any(|f| f.stops() && f.hosts.contains(host));
         if fault.hosts.iter().any(is_stopped) {
@@ -222,7 +221,7 @@ impl Platform {
         }
         self.note(&format!("{fault:?}"));
         self.faults.push(fault.clone());
-        // First the links: nobody is told that a host without power is gone.
+        // Cut the links first, because a host that loses power does not close its connections.
         self.relink();
         for host in fault.hosts.iter().copied().filter(|_| fault.stops()) {
             if fault.what == What::Ended {
@@ -244,7 +243,7 @@ impl Platform {
         found
     }
 
-    /// Ends the faults whose time is over.
+    /// Ends the expired faults, and restarts the hosts that they stopped.
     pub fn end_faults(&mut self, now: Duration) {
         let (over, rest): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.faults).into_iter().partition(|fault| fault.until <= now);
@@ -263,7 +262,7 @@ impl Platform {
         }
     }
 
-    /// Makes links, disks and clocks as the faults want them.
+    /// Applies the active faults to the links, disks and clocks.
     fn relink(&mut self) {
         let (mut cut, mut held) = (Ways::new(), Ways::new());
         for fault in &self.faults {

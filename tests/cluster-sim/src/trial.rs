@@ -1,5 +1,5 @@
-//! One trial: a platform of three is made, clients write and read through all of it while things go wrong, then nothing
-//! goes wrong any more and everything must be as it was told. In every second trial a coordinator is replaced meanwhile.
+//! One trial: clients read and write through three coordinators while faults are injected. Afterwards the platform must
+//! converge, and the clients' history must be linearizable. Half of the trials also replace a coordinator.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -22,33 +22,30 @@ use crate::network::Network;
 use crate::plant::Plant;
 use crate::platform::{Ended, Platform};
 
-/// Coordinators that vote.
 const VOTES: usize = 3;
 const CLIENTS: usize = 4;
 const HOSTS: usize = 2;
 /// The network of [`service`].
 const NETWORK: &str = "  web: {subnet: 172.29.0.0/24}\n";
-/// Longest wait for a platform of three, and for everything to be well again.
+/// The time allowed for the platform to form, and to recover.
 const SOON: Duration = Duration::from_secs(40);
-/// How long things go wrong.
+/// How long faults are injected.
 const UNSAFE: Duration = Duration::from_secs(30);
-/// How long clients go on after that.
+/// How long clients continue after that.
 const CALM: Duration = Duration::from_secs(5);
-/// Between two tries to take a coordinator out.
+/// The delay between attempts to remove a coordinator.
 const AGAIN: Duration = Duration::from_millis(300);
 
-/// What a trial was like.
+/// Statistics of a trial that passed.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Operations that were answered, and writes of which nobody knows.
+    /// The numbers of completed operations, and of writes with an unknown outcome.
     pub operations: (usize, usize),
-    /// Faults.
     pub faults: usize,
-    /// Leaders.
     pub leaders: usize,
     /// Whether a coordinator was replaced.
     pub replaced: bool,
-    /// Digest of everything that happened, in its order: the same for the same seed.
+    /// The digest of the trace, which depends only on the seed.
     pub trace: u64,
 }
 
@@ -66,29 +63,27 @@ const fn is_running(state: &ContainerPhase) -> bool {
     matches!(state, ContainerPhase::Running { .. })
 }
 
-/// A trial on its way.
 pub struct Trial {
     random: Random,
     platform: Platform,
-    /// Absent = all stay.
     replacement: Option<Replacement>,
 }
 
-/// A coordinator joins, and then another one is taken out.
+/// A new coordinator joins, and then an old one is removed.
 struct Replacement {
     /// When it begins.
     at: Duration,
-    /// Who goes.
+    /// The index of the coordinator to remove.
     old: usize,
-    /// Whether it is out; absent = nobody asked for it yet.
+    /// Whether the removal has completed; `None` until it is requested.
     out: Option<Ended>,
 }
 
 impl Trial {
-    /// Runs one. Directories of coordinators go into `folder`.
+    /// Runs a trial. The data directories are created in `folder`.
     ///
     /// # Errors
-    /// What went wrong that must not.
+    /// An invariant is violated, or the platform does not recover in time.
     pub fn run(seed: u64, folder: &Path, plant: Option<Plant>, verbose: bool) -> Result<Outcome, String> {
         let network = Network::new(seed);
         if !simulated::begin(network.clone()) {
@@ -122,19 +117,19 @@ impl Trial {
         Ok(Outcome { operations, faults, leaders, replaced, trace: platform.trace() })
     }
 
-    /// One after the other, so that each joins a group that agrees.
+    /// Starts the coordinators one at a time, so that each joins a stable group.
     fn form(&mut self) -> Result<(), String> {
         for at in 0..VOTES {
             self.platform.start_next();
             self.platform.until("a coordinator has joined", SOON, |platform| platform.group().0 > at)?;
         }
-        // Votes are given in pairs.
+        // Learners are promoted in pairs.
         self.platform.until("every coordinator is a voter", SOON, |platform| platform.group().1 == VOTES)
     }
 
     /// Two hosts with an agent each, for the whole trial.
     fn hosts(&mut self, folder: &Path) -> Result<Vec<Arc<Host>>, String> {
-        // Keys are random; who comes first must not be.
+        // Keys are random, but the order of hosts must be deterministic.
         let mut keys: Vec<NodeKey> =
             (0..HOSTS).map(|_| NodeKey::generate().expect("keys can be made")).collect();
         keys.sort_by_key(NodeKey::digest);
@@ -142,7 +137,7 @@ impl Trial {
             let address = self.platform.next_client();
             let host = Arc::new(Host::new(&format!("h{}", number + 1), address, folder, key));
             let lives = Arc::clone(&host);
-            // It never ends.
+            // The agent runs until the trial ends.
             drop(self.platform.client(async move |operators: &[Operator]| {
                 let ended = lives.live(operators).await;
                 panic!("{ended:?}");
@@ -172,13 +167,13 @@ impl Trial {
         Ok((0..CLIENTS).map(client).collect())
     }
 
-    /// Lets things go wrong for a while, two at a time at most, then no more. How many did.
+    /// Injects faults, at most two at a time, and then ends them all. Returns their number.
     fn endanger(&mut self) -> Result<usize, String> {
         let (end, mut next, mut count) = (self.platform.now() + UNSAFE, self.platform.now(), 0);
         let mut leaders = self.platform.oracle.leaders();
         while self.platform.now() < end {
             let now = self.platform.now();
-            // The first moments of a leader are the worst ones.
+            // A leader is most vulnerable just after its election.
             if self.platform.oracle.leaders() != leaders && self.random.below(2) == 0 {
                 next = now;
             }
@@ -201,7 +196,7 @@ impl Trial {
         Ok(count)
     }
 
-    /// Goes on with the replacement of a coordinator, if there is one to do.
+    /// Advances the replacement of a coordinator, if the trial has one.
     fn replace(&mut self) {
         let Some(replacement) = &mut self.replacement else { return };
         let platform = &mut self.platform;
@@ -216,7 +211,7 @@ impl Trial {
             replacement.out = Some(platform.client(async move |operators: &[Operator]| {
                 for operator in operators.iter().cycle() {
                     match operator.remove_coordinator(&name).await {
-                        // Said again after an answer that was lost.
+                        // An earlier attempt succeeded, but its response was lost.
                         Err(status) if status.code() == Code::NotFound => return,
                         Err(_) => sleep(AGAIN).await,
                         Ok(()) => return,
@@ -226,7 +221,7 @@ impl Trial {
         }
     }
 
-    /// Clients go on while nothing goes wrong, and whoever is to be replaced is.
+    /// Runs the clients without faults, and completes the replacement.
     fn calm(&mut self) -> Result<(), String> {
         let end = self.platform.now() + CALM;
         let late = self.platform.now() + SOON;
@@ -248,7 +243,7 @@ impl Trial {
             .until("every coordinator is a voter", SOON, |platform| platform.group() == (VOTES, VOTES))
     }
 
-    /// What happened to coordinators has not touched a container: each was made and started once.
+    /// Checks that the coordinators' faults affected no container: each was created and started exactly once.
     fn containers(&mut self, hosts: &[Arc<Host>]) -> Result<(), String> {
         self.platform.until("a container on each host", SOON, |_| {
             hosts.iter().all(|host| host.engine.containers().values().any(|(_, now)| is_running(now)))
@@ -264,7 +259,7 @@ impl Trial {
         Ok(())
     }
 
-    /// Everything must answer, at each coordinator, and all have the same.
+    /// Checks that every coordinator serves reads and catches up.
     fn settle(&mut self, register: &Arc<Register>) -> Result<(), String> {
         let old = self.replacement.as_ref().map(|replacement| replacement.old);
         let register = Arc::clone(register);

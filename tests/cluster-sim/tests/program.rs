@@ -1,8 +1,8 @@
-//! What `muster-cluster-sim` promises of itself: it catches planted bugs, and the same seed is the same course of events.
+//! Tests the simulator itself: it detects injected bugs, and is deterministic.
 
 use std::process::Command;
 
-/// Whether a trial found nothing wrong, and what it said.
+/// Runs the simulator. Returns whether it passed, and its output.
 fn trial(arguments: &[&str]) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_muster-cluster-sim")).args(arguments).output();
     let output = output.expect("the program can be started");

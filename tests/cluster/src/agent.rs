@@ -1,4 +1,4 @@
-//! A minimal agent: joins, keeps a session with beats and reports, renews. It runs no containers.
+//! A minimal agent that joins, sends heartbeats and reports, and renews its certificate. It runs no containers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -30,21 +30,17 @@ use tonic::{Status, Streaming};
 
 use crate::operator::ANSWER;
 
-/// A host's agent.
 pub struct Agent {
-    /// Its key.
     pub key: NodeKey,
-    /// Its name.
     pub name: Name,
-    /// What joining gave it.
     pub joined: JoinReply,
     clock: SharedClock,
 }
 
-/// A connection of somebody who has nothing but this token.
+/// A connection without a client certificate, which trusts the token's CA.
 ///
 /// # Panics
-/// The token has not the form of one.
+/// The token is malformed.
 #[must_use]
 pub fn anonymous(at: SocketAddr, token: &str, clock: &SharedClock) -> Channel {
     let read: JoinToken = token.parse().expect("a token's form");
@@ -52,10 +48,10 @@ pub fn anonymous(at: SocketAddr, token: &str, clock: &SharedClock) -> Channel {
     dial::channel(Endpoints::new([at.to_string()]), tls)
 }
 
-/// What a new host says.
+/// A host's join request.
 ///
 /// # Panics
-/// The name is none.
+/// The name is invalid.
 #[must_use]
 pub fn join_request(token: &str, key: &NodeKey, name: &str) -> JoinRequest {
     JoinRequest {
@@ -70,10 +66,10 @@ pub fn join_request(token: &str, key: &NodeKey, name: &str) -> JoinRequest {
 /// Presents a token as a host would.
 ///
 /// # Errors
-/// As the coordinator says.
+/// The RPC fails.
 ///
 /// # Panics
-/// The token has not the form of one.
+/// The token is malformed.
 pub async fn ask_to_join(
     at: SocketAddr,
     token: &str,
@@ -84,13 +80,13 @@ pub async fn ask_to_join(
     send_join(anonymous(at, token, clock), token, key, name).await
 }
 
-/// Presents a token over a connection of one's own choice.
+/// Sends a join request over the given connection.
 ///
 /// # Errors
-/// As the coordinator says.
+/// The RPC fails.
 ///
 /// # Panics
-/// The name is none.
+/// The name is invalid.
 pub async fn send_join(
     channel: Channel,
     token: &str,
@@ -102,10 +98,10 @@ pub async fn send_join(
 }
 
 impl Agent {
-    /// Joins.
+    /// Joins with a new key.
     ///
     /// # Errors
-    /// As the coordinator says.
+    /// The RPC fails.
     ///
     /// # Panics
     /// The system has no randomness.
@@ -114,13 +110,13 @@ impl Agent {
         Self::join_with(key, at, token, name, clock).await
     }
 
-    /// Joins with a key that there is already.
+    /// Joins with an existing key.
     ///
     /// # Errors
-    /// As the coordinator says.
+    /// The RPC fails.
     ///
     /// # Panics
-    /// The name is none.
+    /// The name is invalid.
     pub async fn join_with(
         key: NodeKey,
         at: SocketAddr,
@@ -151,7 +147,7 @@ impl Agent {
     /// Renews the certificate for this key, which should be the agent's own.
     ///
     /// # Errors
-    /// As the coordinator says.
+    /// The RPC fails.
     ///
     /// # Panics
     /// A request cannot be signed.
@@ -166,7 +162,7 @@ impl Agent {
     /// Opens a session; `boot` names this run of the agent.
     ///
     /// # Errors
-    /// As the coordinator says; `Unavailable` if it does not lead.
+    /// The RPC fails; `Unavailable` if the coordinator is not the leader.
     pub async fn session(&self, at: SocketAddr, boot: &str) -> Result<Session, Status> {
         let (out, outbound) = mpsc::channel(16);
         let hello = AgentHello {
@@ -185,32 +181,31 @@ impl Agent {
     }
 }
 
-/// A message of an agent.
 #[must_use]
 pub const fn said(message: from_agent::Message) -> FromAgent {
     FromAgent { message: Some(message) }
 }
 
-/// What came in so far.
+/// What a session has received so far.
 #[derive(Debug, Clone, Default)]
 pub struct Heard {
-    /// Beats acknowledged.
+    /// The number of acknowledged heartbeats.
     pub acks: u64,
-    /// Mark of the CAs that the leader trusts.
+    /// The fingerprint of the leader's CA bundle.
     pub ca: String,
     /// The newest plan.
     pub plan: Option<HostPlan>,
     /// The secrets that came with it.
     pub secrets: BTreeMap<String, Vec<u8>>,
-    /// What it is to keep for a rebuild.
+    /// The recovery copy of the state.
     pub kept: Option<Kept>,
-    /// Number of the last request for all that its host knows.
+    /// The ID of the last request for the host's bundle.
     pub bundle: Option<u64>,
     /// When and why the session ended.
     pub ended: Option<(Instant, String)>,
 }
 
-/// A session that beats by itself.
+/// A session that sends heartbeats in the background.
 pub struct Session {
     boot: String,
     out: mpsc::Sender<FromAgent>,
@@ -243,18 +238,17 @@ impl Session {
         Self { boot: boot.to_owned(), out, ca, heard, tasks }
     }
 
-    /// What came in so far.
     #[must_use]
     pub fn heard(&self) -> Heard {
         self.heard.borrow().clone()
     }
 
-    /// Says from now on that it has the CAs of this mark.
+    /// Sets the CA fingerprint that later heartbeats report.
     pub fn follow(&self, mark: &str) {
         self.ca.send_replace(mark.to_owned());
     }
 
-    /// Sends anything. False = the session is over.
+    /// Sends a message. Returns `false` if the session has ended.
     pub async fn send(&self, message: from_agent::Message) -> bool {
         self.out.send(said(message)).await.is_ok()
     }
@@ -267,7 +261,7 @@ impl Session {
         self.report_with(generation, members, Vec::new()).await;
     }
 
-    /// The same with conditions of the host.
+    /// Like [`Self::report`], with host conditions.
     ///
     /// # Panics
     /// The session is over.

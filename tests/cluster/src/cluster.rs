@@ -1,4 +1,4 @@
-//! A platform of one or three coordinators, made with the programs' own commands.
+//! A platform of one or three coordinators, created with their `init` and `join` commands.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use crate::operator::Operator;
 use crate::programs;
 use crate::wait::until;
 
-/// A platform. Its processes and directories go with it.
+/// A platform. Dropping it kills its processes and deletes its directories.
 pub struct Cluster {
-    // First, so that the processes end before their directories go.
+    // Declared first, so that the processes are killed before their directories are deleted.
     /// The coordinators, in the order in which they joined.
     pub nodes: Vec<Node>,
     /// The first administrator's context file.
@@ -40,7 +40,7 @@ impl Cluster {
     /// One coordinator whose directory is below this one.
     ///
     /// # Panics
-    /// Nothing can be made there.
+    /// The directory cannot be created.
     pub async fn single_at(folder: &Path) -> Self {
         Self::formed(TempDir::with_prefix_in("muster", folder).expect("a directory can be made"), None).await
     }
@@ -50,7 +50,7 @@ impl Cluster {
         Self::three_with_life(None).await
     }
 
-    /// Three coordinators whose certificates live for some seconds.
+    /// Three coordinators with this certificate lifetime, in seconds.
     ///
     /// # Panics
     /// One does not come up.
@@ -63,13 +63,13 @@ impl Cluster {
         cluster
     }
 
-    /// Lets another coordinator join and starts it; its place among the nodes.
+    /// Joins and starts another coordinator. Returns its index in `nodes`.
     ///
     /// # Panics
     /// It cannot join.
     pub async fn join(&mut self, name: &str) -> usize {
         let mut node = Node::new(self.root.path(), name, self.nodes[0].life);
-        // The one before does not lead in general and says who does.
+        // Join through the newest node, which is usually a follower and must redirect.
         let running = self.nodes.iter().rev().find(|node| node.pid().is_some()).expect("one runs");
         let (own, asked) = (node.address.to_string(), running.address.to_string());
         let token = self.token("coordinator").await;
@@ -93,13 +93,13 @@ impl Cluster {
         cluster
     }
 
-    /// The directory of everything.
+    /// The temporary directory that holds all files.
     #[must_use]
     pub fn path(&self) -> &Path {
         self.root.path()
     }
 
-    /// The first administrator at one coordinator.
+    /// A client of one coordinator, with the first administrator's context.
     #[must_use]
     pub fn operator(&self, node: usize) -> Operator {
         Operator::new(&self.context, self.nodes[node].address, &self.clock)
@@ -118,7 +118,7 @@ impl Cluster {
         }
     }
 
-    /// What one coordinator says of the platform.
+    /// The platform's status, from one coordinator.
     pub async fn status(&self, node: usize) -> PlatformView {
         until("the platform's status", async || self.fresh_operator(node).await.status().await).await
     }
@@ -133,7 +133,7 @@ impl Cluster {
         self.nodes.iter().position(|node| node.pid().is_some()).unwrap_or_default()
     }
 
-    /// Waits until this many coordinators vote and one leads.
+    /// Waits until there are this many voters and a leader.
     pub async fn voters(&self, count: usize) {
         until("all vote", async || {
             let view = self
@@ -149,7 +149,7 @@ impl Cluster {
         .await;
     }
 
-    /// Which coordinator leads, as a running one says.
+    /// Waits for a running leader, and returns its index.
     pub async fn leader(&self) -> usize {
         until("a leader", async || {
             for at in (0..self.nodes.len()).filter(|at| self.nodes[*at].pid().is_some()) {
@@ -167,10 +167,10 @@ impl Cluster {
         .await
     }
 
-    /// Makes a new context with root's rights on one coordinator.
+    /// Runs `admin issue` on one coordinator, and returns the context file.
     ///
     /// # Errors
-    /// What the program said.
+    /// The command fails.
     pub async fn issue(&self, node: usize, name: &str, role: &str) -> Result<PathBuf, Ended> {
         let out = self.root.path().join(format!("{name}.json"));
         let file = out.display().to_string();
@@ -179,7 +179,7 @@ impl Cluster {
         if done.ok { Ok(out) } else { Err(done) }
     }
 
-    /// Runs the CLI with a context, its clock moved as the first coordinator's.
+    /// Runs the CLI with a context, and with the first coordinator's clock offset.
     pub async fn cli(&self, context: &Path, arguments: &[&str]) -> Ended {
         node::finish(self.command(context, arguments)).await
     }

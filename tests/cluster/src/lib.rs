@@ -1,5 +1,5 @@
-//! Real coordinators as processes on loopback, and clients to ask them. Asserts nothing about them itself; a helper that
-//! cannot go on panics with what it saw.
+//! A test harness of real coordinator processes on loopback, and their clients. The assertions are in the tests; a harness
+//! function that cannot continue panics with its last observation.
 
 pub mod agent;
 pub mod cluster;

@@ -11,15 +11,14 @@ use tokio::process::{Child, Command};
 
 use crate::programs;
 
-/// Longest run of a program that must end by itself.
+/// The time within which a process must exit.
 const ONCE: Duration = Duration::from_secs(40);
 
-/// How a program ended.
+/// The exit status and output of a process.
 #[derive(Debug)]
 pub struct Ended {
-    /// With success.
     pub ok: bool,
-    /// Exit code; absent = killed.
+    /// The exit code; `None` if a signal killed it.
     pub code: Option<i32>,
     /// What it wrote to standard output.
     pub out: String,
@@ -27,23 +26,23 @@ pub struct Ended {
     pub err: String,
 }
 
-/// One coordinator. Its process ends with it.
+/// One coordinator. Dropping it kills its process.
 pub struct Node {
     /// State directory.
     pub dir: PathBuf,
     /// Where it listens.
     pub address: SocketAddr,
-    /// Life of the certificates that it signs, seconds; absent = the default.
+    /// Overrides the lifetime of the certificates that it signs, in seconds.
     pub life: Option<u64>,
-    /// How its clock is moved, as faketime says it.
+    /// Its clock offset, in libfaketime's syntax.
     pub clock: Option<&'static str>,
-    /// Has the same instead, and may change while it runs.
+    /// Alternatively, a file with the offset, which can be changed while it runs.
     pub clock_file: Option<PathBuf>,
     log: PathBuf,
     process: Option<Child>,
 }
 
-/// A port that nobody listens on, outside the range from which the kernel takes ports of connections.
+/// An unused port below the kernel's ephemeral range.
 fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     const FIRST: u16 = 20_000;
@@ -58,7 +57,7 @@ fn free_port() -> u16 {
 }
 
 impl Node {
-    /// With a state directory of this name.
+    /// A stopped coordinator with the state directory `root/name`.
     #[must_use]
     pub fn new(root: &Path, name: &str, life: Option<u64>) -> Self {
         Self {
@@ -85,12 +84,12 @@ impl Node {
         command
     }
 
-    /// Runs a command of this coordinator that ends by itself.
+    /// Runs a `muster-coordinator` subcommand on this directory to completion.
     pub async fn once(&self, arguments: &[&str]) -> Ended {
         finish(self.command(arguments)).await
     }
 
-    /// Runs it to its end, for a start that must fail.
+    /// Runs the coordinator until it exits, for a start that must fail.
     pub async fn run_to_end(&self) -> Ended {
         self.once(&["run", "--listen", &self.address.to_string()]).await
     }
@@ -108,13 +107,13 @@ impl Node {
         self.process = Some(command.spawn().expect("the coordinator can be started"));
     }
 
-    /// Its process.
+    /// The process ID, while it is running.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.process.as_ref().and_then(Child::id)
     }
 
-    /// Kills it as a power cut would.
+    /// Kills the process with SIGKILL.
     ///
     /// # Panics
     /// It cannot be killed.
@@ -124,10 +123,10 @@ impl Node {
         }
     }
 
-    /// Stops it where it is, or lets it go on: it neither hears nor says anything, and does not notice.
+    /// Freezes the process with SIGSTOP, or resumes it with SIGCONT.
     ///
     /// # Panics
-    /// It does not run.
+    /// It is not running.
     pub fn pause(&self, pause: bool) {
         let signal = if pause { rustix::process::Signal::STOP } else { rustix::process::Signal::CONT };
         rustix::process::kill_process(self.process_id(), signal).expect("our own child can be paused");
@@ -138,10 +137,10 @@ impl Node {
         id.expect("it runs")
     }
 
-    /// Asks it to end.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Panics
-    /// It does not run, or does not end.
+    /// It is not running, or does not exit in time.
     pub async fn terminate(&mut self) -> ExitStatus {
         rustix::process::kill_process(self.process_id(), rustix::process::Signal::TERM)
             .expect("our own child can be asked to end");
@@ -150,17 +149,17 @@ impl Node {
         ended.expect("it ends when asked to").expect("our own child can be waited for")
     }
 
-    /// Waits until it has ended by itself; its exit code.
+    /// Waits for the process to exit, and returns its exit code.
     ///
     /// # Panics
-    /// It does not run, or does not end.
+    /// It is not running, or does not exit in time.
     pub async fn ended(&mut self) -> Option<i32> {
         let mut process = self.process.take().expect("it runs");
         let ended = tokio::time::timeout(ONCE, process.wait()).await;
         ended.expect("it ends by itself").expect("our own child can be waited for").code()
     }
 
-    /// What it wrote so far, in all its runs.
+    /// The output of all its runs so far.
     #[must_use]
     pub fn said(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
@@ -169,16 +168,16 @@ impl Node {
     /// Its resident memory, MiB.
     ///
     /// # Panics
-    /// It does not run.
+    /// It is not running.
     #[must_use]
     pub fn memory_mib(&self) -> u64 {
         self.memory("VmRSS:")
     }
 
-    /// The most that it ever had, MiB.
+    /// Its peak resident memory, in MiB.
     ///
     /// # Panics
-    /// It does not run.
+    /// It is not running.
     #[must_use]
     pub fn peak_mib(&self) -> u64 {
         self.memory("VmHWM:")
@@ -192,20 +191,20 @@ impl Node {
     }
 }
 
-/// Moves a program's wall clock.
+/// Offsets a command's wall clock.
 pub(crate) fn move_clock(command: &mut Command, by: Option<&str>) {
     if let Some(by) = by {
         with_faketime(command).env("FAKETIME", by);
     }
 }
 
-/// The monotonic clock stays right, else waits hang.
+/// Preloads libfaketime. The monotonic clock is not faked, because timers would hang.
 fn with_faketime(command: &mut Command) -> &mut Command {
     let library = programs::faketime().expect("only asked for where faketime is installed");
     command.env("LD_PRELOAD", library).env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("NO_FAKE_STAT", "1")
 }
 
-/// Waits for a program's end.
+/// Runs a command to completion.
 pub async fn finish(mut command: Command) -> Ended {
     let output = tokio::time::timeout(ONCE, command.output()).await;
     let output = output.expect("the program ends by itself").expect("the program can be started");

@@ -1,4 +1,4 @@
-//! An operator who talks to one chosen coordinator, over the wire like the CLI.
+//! An operator's gRPC client, bound to one coordinator.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -20,18 +20,16 @@ use tokio_stream::StreamExt as _;
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// Longest wait for one answer.
+/// Timeout of one RPC.
 pub const ANSWER: Duration = Duration::from_secs(10);
 
-/// An operator at one coordinator.
 pub struct Operator {
-    /// As whom.
     pub context: Context,
     channel: Channel,
 }
 
 impl Operator {
-    /// With this context, at this coordinator only.
+    /// A client that uses this context file, and connects only to `at`.
     ///
     /// # Panics
     /// The context cannot be used.
@@ -44,37 +42,35 @@ impl Operator {
         Self { context, channel }
     }
 
-    /// Calls for operators.
     #[must_use]
     pub fn control(&self) -> ControlClient<Channel> {
         ControlClient::new(self.channel.clone())
     }
 
-    /// The connection itself.
     #[must_use]
     pub fn channel(&self) -> Channel {
         self.channel.clone()
     }
 
-    /// The platform.
+    /// The platform's status.
     ///
     /// # Errors
-    /// As the coordinator says.
+    /// The RPC fails.
     ///
     /// # Panics
-    /// The answer is not a platform.
+    /// The response cannot be decoded.
     pub async fn status(&self) -> Result<PlatformView, Status> {
         let reply = within(ANSWER, self.control().status(pb::StatusRequest::default())).await?;
         Ok(serde_json::from_slice(&reply.into_inner().json).expect("a platform"))
     }
 
-    /// The audit log, one line each: who, and what.
+    /// The audit log, as `actor: action` lines.
     ///
     /// # Errors
-    /// As the coordinator says.
+    /// The RPC fails.
     ///
     /// # Panics
-    /// An entry is none.
+    /// An entry cannot be decoded.
     pub async fn audit(&self) -> Result<Vec<String>, Status> {
         let stream = within(ANSWER, self.control().audit(pb::EventsRequest::default())).await?;
         let views: Vec<pb::View> = stream.into_inner().collect::<Result<_, _>>().await?;
@@ -85,15 +81,15 @@ impl Operator {
     /// A join token.
     ///
     /// # Errors
-    /// As the coordinator says.
+    /// The RPC fails.
     pub async fn token(&self, role: &str, life_seconds: u32) -> Result<String, Status> {
         self.token_as(None, role, life_seconds).await
     }
 
-    /// A join token, as this call of this client.
+    /// Creates a join token, with `caller` as the request ID.
     ///
     /// # Errors
-    /// As the coordinator says.
+    /// The RPC fails.
     pub async fn token_as(
         &self,
         caller: Option<pb::Caller>,
@@ -104,29 +100,28 @@ impl Operator {
         Ok(within(ANSWER, self.control().create_token(request)).await?.into_inner().token)
     }
 
-    /// Makes a spec the desired state, as this call of this client; where in the log, 0 = it was refused for what it says.
-    /// With `at`, it is refused if the spec was changed behind that place.
+    /// Applies a spec, with `caller` as the request ID. Returns the log index, or 0 if the spec is invalid or refused.
     ///
     /// # Errors
-    /// As the coordinator says; `Aborted` if the spec was changed behind `at`.
+    /// The RPC fails; `Aborted` if `at` is not 0 and the spec has changed since that index.
     pub async fn apply(&self, caller: Option<pb::Caller>, yaml: String, at: u64) -> Result<u64, Status> {
         let request = pb::SpecRequest { caller, yaml, at, ..Default::default() };
         Ok(within(ANSWER, self.control().apply(request)).await?.into_inner().index)
     }
 
-    /// Takes a coordinator out.
+    /// Removes a coordinator.
     ///
     /// # Errors
-    /// As the coordinator says.
+    /// The RPC fails.
     pub async fn remove_coordinator(&self, coordinator: &str) -> Result<(), Status> {
         let request = pb::RemoveCoordinatorRequest { caller: None, coordinator: coordinator.to_owned() };
         within(ANSWER, self.control().remove_coordinator(request)).await.map(drop)
     }
 
-    /// The state, as it is saved.
+    /// Saves a snapshot and returns the state in it.
     ///
     /// # Errors
-    /// As the coordinator says.
+    /// The RPC fails.
     ///
     /// # Panics
     /// The file is damaged.
@@ -139,10 +134,10 @@ impl Operator {
         Ok(serde_json::from_slice(state).expect("a state"))
     }
 
-    /// Cordons a host, or opens it again; where in the log.
+    /// Sets a host's scheduling mode. Returns the log index.
     ///
     /// # Errors
-    /// As the coordinator says.
+    /// The RPC fails.
     pub async fn schedule(
         &self,
         caller: Option<pb::Caller>,
@@ -157,7 +152,7 @@ impl Operator {
     /// Renews this operator's certificate and stores the context.
     ///
     /// # Errors
-    /// As the coordinator says.
+    /// The RPC fails.
     ///
     /// # Panics
     /// The context cannot be written.

@@ -1,4 +1,4 @@
-//! Where the programs under test are: in `MUSTER_BIN_DIR`, or built now, once, in the profile of the tests.
+//! Locates the binaries under test: in `MUSTER_BIN_DIR`, or else built on first use with the tests' profile.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +18,7 @@ pub fn cli() -> &'static Path {
     FOUND.get_or_init(|| find("muster"))
 }
 
-/// The library that moves a program's clock, if it is installed.
+/// The path of libfaketime, if it is installed.
 #[must_use]
 pub fn faketime() -> Option<PathBuf> {
     let folders = std::fs::read_dir("/usr/lib").ok()?;

@@ -1,17 +1,15 @@
-//! Numbers from a seed, so that what was chosen can be chosen again.
+//! Seeded random numbers, for reproducible tests.
 
 /// SplitMix64.
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// The numbers of this seed.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next number.
     pub const fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -20,7 +18,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below this one, which is not 0.
+    /// A number in `0..end`. `end` must not be 0.
     pub const fn below(&mut self, end: u64) -> u64 {
         self.next() % end
     }

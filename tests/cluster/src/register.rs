@@ -1,8 +1,8 @@
-//! Clients that change and read one thing through all coordinators at once, and note what they were told.
+//! Concurrent clients that read and write one register through all coordinators, and record a history to check.
 //!
-//! The thing is a subnet in the spec: a write applies another spec, with or without a condition; a read saves a snapshot;
-//! a look at the status tells how far the log is. A write without an answer is repeated under the same number through
-//! other coordinators, or given up and left open.
+//! The register is a subnet in the spec. A write applies a spec, conditionally or not; a read saves a snapshot; a status
+//! request observes the log index. An unanswered write is retried at other coordinators with the same request ID, or
+//! abandoned with an unknown outcome.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,9 +17,9 @@ use crate::operator::Operator;
 use crate::random::Random;
 use crate::wait::until;
 
-/// Longest wait for one answer; then the next coordinator is asked.
+/// Timeout of one request, after which the next coordinator is tried.
 const PATIENCE: Duration = Duration::from_millis(1_500);
-/// Tries of one write.
+/// Attempts per write.
 const TRIES: usize = 6;
 
 /// What all clients of a round share.
@@ -28,14 +28,13 @@ pub struct Register {
     seed: u64,
     /// What else is in the spec: indented lines below `networks` and `services`.
     beside: (String, String),
-    /// What they were told.
     pub history: History,
-    /// The last value that anybody took.
+    /// The last value allocated to a write.
     values: AtomicU64,
     over: AtomicBool,
 }
 
-/// The value of a saved state, and where in the log it was written.
+/// The register's value in a snapshot, and the log index of its write.
 fn value_of(state: &serde_json::Value) -> Option<(u64, u64)> {
     let platform = &state["platform"];
     let index = platform["spec_index"].as_u64()?;
@@ -47,13 +46,13 @@ fn value_of(state: &serde_json::Value) -> Option<(u64, u64)> {
 }
 
 impl Register {
-    /// Choices of clients come from this seed.
+    /// `seed` determines the clients' choices.
     #[must_use]
     pub fn new(seed: u64, history: History) -> Self {
         Self { seed, history, ..Self::default() }
     }
 
-    /// The same beside networks and services that are always there, as indented lines.
+    /// Adds fixed networks and services, as indented YAML lines, to every spec that is written.
     #[must_use]
     pub fn beside(mut self, networks: &str, services: &str) -> Self {
         self.beside = (networks.to_owned(), services.to_owned());
@@ -68,7 +67,7 @@ impl Register {
         )
     }
 
-    /// Notes what is there before any client writes, as a write of a client of its own.
+    /// Records the initial value as a write by an extra client.
     pub async fn begin(&self, operator: &Operator) {
         let before = until("a read before", async || {
             let state = operator.snapshot().await.map_err(|status| status.to_string())?;
@@ -79,16 +78,16 @@ impl Register {
         self.history.returned(ticket, Outcome::Index(before.1));
     }
 
-    /// Clients end after what they are at.
+    /// Stops the clients after their current operation.
     pub fn end(&self) {
         self.over.store(true, Ordering::Relaxed);
     }
 
-    /// One client: asks these coordinators until [`Self::end`].
+    /// Runs one client against these coordinators until [`Self::end`].
     pub async fn client(&self, number: usize, operators: &[Operator]) {
         let mut random = Random::new(self.seed ^ (number as u64 + 1) << 32);
         let mut calls = 0;
-        // Where the last read of this client saw the value.
+        // The log index of the value that this client read last.
         let mut seen = 0;
         while !self.over.load(Ordering::Relaxed) {
             let at = usize::try_from(random.below(operators.len() as u64)).unwrap_or_default();
@@ -98,7 +97,7 @@ impl Register {
                 kind => {
                     calls += 1;
                     let condition = (kind == 9 && seen > 0).then_some(seen);
-                    // Some give up early, so that there are open ones.
+                    // Abandon some writes early, so that the history contains unknown outcomes.
                     let tries = if random.below(12) == 0 { 1 } else { TRIES };
                     let turn = operators.iter().cycle().skip(at).take(tries);
                     self.write(number, turn, calls, condition).await;
@@ -108,10 +107,10 @@ impl Register {
         }
     }
 
-    /// One read, and where the value was written; absent = no answer.
+    /// Reads the register. Returns the log index of its value, or `None` if the request fails.
     ///
     /// # Panics
-    /// The answer is no state of this platform.
+    /// The snapshot contains no spec.
     pub async fn read(&self, client: usize, operator: &Operator) -> Option<u64> {
         let ticket = self.history.invoke(client, Call::Read);
         let state = timeout(PATIENCE, operator.snapshot()).await.ok()?.ok()?;
@@ -161,10 +160,11 @@ impl Register {
         }
     }
 
-    /// Whether what clients were told could have happened one after the other, and a stale read among it would be noticed.
+    /// Checks that the history is linearizable, and that an injected stale read would be detected. Returns the numbers of
+    /// completed and unresolved operations.
     ///
     /// # Errors
-    /// The history, line by line, behind what is wrong with it.
+    /// A check fails, or the history is too short. The message includes the history.
     pub fn judge(&self) -> Result<(usize, usize), String> {
         let (known, open) = self.history.counts();
         let wrong = |what: &str, history: &History| Err(format!("{what}:\n{}", history.lines()));

@@ -1,4 +1,4 @@
-//! Waiting with a limit. The limits are generous: these tests share two cores with builds.
+//! Polling and timeouts. The timeouts are generous, because the tests may share two cores with builds.
 
 use std::future::Future;
 use std::time::Duration;
@@ -14,10 +14,10 @@ pub const SOON: Duration = Duration::from_secs(30);
 /// Shared by [`bounded`] tests, and held exclusively by those that run [`alone`].
 static MACHINE: RwLock<()> = RwLock::const_new(());
 
-/// Tries until there is a value.
+/// Retries until `attempt` succeeds.
 ///
 /// # Panics
-/// There was none in time; says what the last attempt saw.
+/// It times out. The message includes the last error.
 pub async fn until<T, E: std::fmt::Debug>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
     let end = Instant::now() + SOON;
     loop {
@@ -29,7 +29,7 @@ pub async fn until<T, E: std::fmt::Debug>(what: &str, mut attempt: impl AsyncFnM
     }
 }
 
-/// Runs a whole test with a limit.
+/// Runs a test with a timeout.
 ///
 /// # Panics
 /// It took too long.
@@ -48,7 +48,7 @@ pub async fn alone(test: impl Future<Output = ()>) {
 }
 
 async fn limited(test: impl Future<Output = ()>) {
-    // The first test may have to build the programs, which can take longer than any test may.
+    // Build the binaries before the timeout starts.
     let _ = (programs::coordinator(), programs::cli());
     tokio::time::timeout(Duration::from_secs(120), test).await.expect("the test took too long");
 }

@@ -15,7 +15,7 @@ pub struct PercentileStats {
     pub p5: u64,
     /// 10 %.
     pub p10: u64,
-    /// Half.
+    /// 50 %.
     pub p50: u64,
     /// 90 %.
     pub p90: u64,

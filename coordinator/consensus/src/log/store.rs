@@ -32,7 +32,7 @@ pub(crate) struct LogStore {
     shared: Arc<Shared>,
 }
 
-/// Reads what is in memory; replication and apply have one each.
+/// Reads the in-memory log. Replication and the state machine each have a reader.
 #[derive(Clone)]
 pub(crate) struct LogReader {
     shared: Arc<Shared>,

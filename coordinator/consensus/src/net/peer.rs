@@ -45,7 +45,7 @@ pub(crate) enum CallError {
     /// Nothing was sent.
     #[error("no connection: {0}")]
     Unreachable(String),
-    /// It may have been received.
+    /// The request may have been received.
     #[error("{0}")]
     Failed(Status),
     #[error("request timed out")]

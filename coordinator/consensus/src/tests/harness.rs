@@ -27,7 +27,7 @@ use crate::{
 
 pub const WAIT: Duration = Duration::from_secs(15);
 pub const SIZES: Sizes = Sizes { segment: 4 << 20, reserve: 64 << 10 };
-/// A new leader within 0.8 s, on a machine that is busy with other tests, too.
+/// Elects a leader within 0.8 s, and tolerates a machine that is busy with other tests.
 pub const FAST: Timings = Timings {
     heartbeat: Duration::from_millis(60),
     election_min: Duration::from_millis(200),

@@ -19,7 +19,7 @@ pub enum Requested {
     Image(String),
     /// This number of members.
     Scale(u32),
-    /// A rotation of this secret; empty = all that need no interruption.
+    /// A rotation of this secret; if empty, of all secrets that rotate without an interruption.
     Rotate(String),
     /// A rollback to the previous revision.
     Rollback,

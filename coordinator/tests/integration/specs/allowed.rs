@@ -1,15 +1,15 @@
-//! The mutations that make another valid file, or whose mistake is rightly told at another line; each with the reason.
+//! Exceptions for mutations that yield another valid file, or whose error is correctly reported on another line.
 
-/// One reason.
+/// One exception.
 #[derive(Debug)]
 pub struct Rule {
     /// A class, or several separated by `|`.
     pub class: &'static str,
-    /// Paths in words, separated by spaces; `*` stands for one step.
+    /// Dotted paths, separated by spaces; `*` matches one segment.
     pub paths: &'static str,
-    /// What was done: any of these, separated by `|`; empty = anything.
+    /// The mutations' descriptions, separated by `|`; empty matches any.
     pub how: &'static str,
-    /// Refused, but told at another line; otherwise valid.
+    /// If set, the file is rejected on another line; otherwise it is valid.
     pub elsewhere: bool,
     /// The reason, printed when nothing needs the rule any more.
     pub why: &'static str,
@@ -43,7 +43,6 @@ const FREE_TEXT: &str =
 const NAMED_ENTRIES: &str = "services.*.users services.*.users.* services.*.databases services.*.databases.* \
     services.*.buckets services.*.buckets.*";
 
-/// All of them.
 pub const RULES: &[Rule] = &[
     valid("missing", OPTIONAL, "", "has a default, or is something more that the platform shall have"),
     valid(
@@ -152,7 +151,7 @@ pub const RULES: &[Rule] = &[
     ),
 ];
 
-/// The first rule that fits.
+/// The first matching rule, and its index.
 pub fn rule(class: &str, path: &str, how: &str, elsewhere: bool) -> Option<(usize, &'static Rule)> {
     RULES.iter().enumerate().find(|(_, rule)| {
         rule.elsewhere == elsewhere

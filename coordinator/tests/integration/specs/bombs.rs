@@ -1,4 +1,5 @@
-//! Files that are made to hurt the reader: huge, deep, repeating, with odd bytes; and noise from a seed.
+//! Input designed to exhaust the parser (huge, deeply nested, self-expanding or with unusual bytes), and seeded random
+//! input.
 
 use std::fmt::Write as _;
 
@@ -69,7 +70,7 @@ fn bombs_are_refused_quickly_and_in_words() {
     }
 }
 
-/// xorshift64*: the same noise for the same seed.
+/// A deterministic xorshift64* generator.
 struct Noise(u64);
 
 impl Noise {
@@ -127,7 +128,7 @@ const WORDS: &[&str] = &[
     "%YAML 1.2\n",
 ];
 
-/// A valid file with a few places cut, doubled or overwritten, or words in any order.
+/// A valid or empty file that was randomly truncated, rotated, or had tokens inserted.
 fn noisy(noise: &mut Noise, files: &[(String, String)]) -> String {
     let mut text =
         if noise.below(3) == 0 { String::new() } else { files[noise.below(files.len())].1.clone() };

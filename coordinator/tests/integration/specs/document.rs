@@ -1,10 +1,10 @@
-//! A YAML document as a tree that can be edited, and its text with one field a line. Judges nothing.
+//! An editable YAML tree that is written with one field per line. It performs no validation.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-/// A value. Scalars and keys hold YAML text as it is written, so that wrong text can be written too.
+/// A YAML value. Scalars and keys hold raw YAML text, so that invalid text can be represented.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Node {
     Scalar(String),
@@ -12,10 +12,10 @@ pub enum Node {
     Map(Vec<(String, Self)>),
 }
 
-/// Positions from the root.
+/// Child indexes, starting at the root.
 pub type Path = Vec<usize>;
 
-/// A text of YAML: plain where that is certainly this text, quoted otherwise.
+/// Encodes a string as a YAML scalar, quoted unless the plain form is unambiguous.
 pub fn text(text: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-./".contains(c);
     let words = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
@@ -51,7 +51,7 @@ impl Node {
         })
     }
 
-    /// All paths below, parents first.
+    /// The paths of all descendants, parents first.
     pub fn paths(&self) -> Vec<Path> {
         let mut found = Vec::new();
         let below: Vec<&Self> = match self {
@@ -66,7 +66,7 @@ impl Node {
         found
     }
 
-    /// The path in words, for example `services.web.ports.0`.
+    /// The dotted form of a path, for example `services.web.ports.0`.
     pub fn words(&self, path: &[usize]) -> String {
         let mut words = Vec::new();
         for depth in 0..path.len() {
@@ -78,7 +78,7 @@ impl Node {
         words.join(".")
     }
 
-    /// The text, and the line from 1 of each path.
+    /// The YAML text, and the 1-based line number of each path.
     pub fn write(&self) -> (String, BTreeMap<Path, u64>) {
         let mut page = Page::default();
         page.lines.insert(Vec::new(), 1);
@@ -95,7 +95,7 @@ struct Page {
 }
 
 impl Page {
-    /// Writes what is below `node`; the cursor stands where its first line begins.
+    /// Writes `node`. Its first line is already indented.
     fn below(&mut self, node: &Node, indent: usize, path: &mut Path) {
         match node {
             Node::Scalar(scalar) => self.end(scalar),
@@ -138,7 +138,7 @@ impl Page {
         self.below(value, indent + 2, path);
     }
 
-    /// The first entry of a block stands where the cursor is; the others begin a line.
+    /// Indents an entry, except the first of a block, which continues the current line.
     fn start(&mut self, indent: usize, step: usize) {
         if step > 0 {
             self.text.push_str(&" ".repeat(indent));

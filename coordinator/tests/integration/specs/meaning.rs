@@ -1,4 +1,4 @@
-//! Files that are well formed and mean something impossible. The wrong line ends in `# <-`.
+//! Well-formed files with semantic errors. The offending line ends in `# <-`.
 
 use super::{complaint, sample, verdict};
 
@@ -9,7 +9,7 @@ fn cases() -> Vec<(&'static str, String)> {
     [platforms(), apps(), databases()].concat()
 }
 
-/// Networks and kinds.
+/// Errors in networks and kinds.
 fn platforms() -> Vec<(&'static str, String)> {
     let top = |rest: &str| format!("muster: 1\nplatform: p\n{rest}");
     vec![
@@ -31,7 +31,7 @@ fn platforms() -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Of the kind `app`.
+/// Errors in an `app` service.
 fn apps() -> Vec<(&'static str, String)> {
     let app = |rest: &str| format!("{APP}{rest}");
     vec![
@@ -103,7 +103,7 @@ fn apps() -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Of the kind `postgres`, and what every service has.
+/// Errors in a `postgres` service, and in fields common to all services.
 fn databases() -> Vec<(&'static str, String)> {
     let pg = |rest: &str| format!("{PG}{rest}");
     vec![

@@ -1,5 +1,5 @@
-//! Wrong spec files: every field of the valid ones made wrong in every way, bombs, wrong meanings, noise. Nothing wrong
-//! may be accepted silently, nothing may panic or take long, and each mistake is told at its line with a remedy.
+//! Invalid spec files: mutations of every field, parser bombs, semantic errors and random input. Each must be rejected
+//! quickly and without a panic, with the error's line and a hint.
 //!
 //! `cargo test -p muster-coordinator --test integration specs:: -- --nocapture` prints every sample as
 //! `class=... path=... line=... message=...`.
@@ -40,7 +40,7 @@ fn valid() -> Vec<(String, String)> {
         for entry in std::fs::read_dir(root.join(folder)).into_iter().flatten() {
             let path = entry.expect("a readable folder").path();
             let text = std::fs::read_to_string(&path).unwrap_or_default();
-            // Drills are read by another judge.
+            // Skip drill files, which have their own validator.
             if path.extension().is_some_and(|end| end == "yaml") && text.contains("\nservices:") {
                 files.push((path.display().to_string(), text.replace("PLATFORM", "shop")));
             }
@@ -58,7 +58,7 @@ fn cpu_time() -> Duration {
     Duration::from_millis(10 * ticks.sum::<u64>())
 }
 
-/// The verdict, or why there is none.
+/// The diagnostics of a file, if any. Fails if validation panics or is too slow.
 fn verdict(yaml: &str) -> Result<Option<Vec<Diagnostic>>, String> {
     let began = cpu_time();
     let verdict = catch_unwind(|| judge(yaml).err()).map_err(|_| "panicked".to_owned())?;
@@ -72,7 +72,7 @@ fn outcome(yaml: &str) -> Result<PlatformSpec, BTreeSet<String>> {
     judge(yaml).map(|parsed| parsed.spec).map_err(messages)
 }
 
-/// What is wrong with the answer to a wrong file.
+/// Checks that the diagnostics have a hint and name an expected line and suggestion. Returns the first defect.
 fn complaint(found: &[Diagnostic], lines: &[u64], suggest: Option<&str>) -> Option<String> {
     if found.is_empty() {
         return Some("refused without a word".to_owned());
@@ -88,7 +88,7 @@ fn complaint(found: &[Diagnostic], lines: &[u64], suggest: Option<&str>) -> Opti
     suggest.filter(|word| !named(word)).map(|word| format!("`{word}` is not suggested: {here:?}"))
 }
 
-/// One raw sample.
+/// Prints one mutation with its first diagnostic.
 fn sample(class: &str, path: &str, how: &str, found: &Option<Vec<Diagnostic>>) {
     match found.as_ref().and_then(|found| found.first()) {
         Some(first) => println!(
@@ -105,7 +105,7 @@ struct Count {
     allowed: u32,
 }
 
-/// Judges every mutation; the counts per class, and the failures.
+/// Validates every mutation. Returns the counts per class, and the failures.
 fn judge_all(mutations: &[Mutation], used: &mut [bool]) -> (BTreeMap<&'static str, Count>, Vec<String>) {
     let (mut counts, mut failures) = (BTreeMap::<_, Count>::new(), Vec::new());
     for mutation in mutations {
@@ -160,7 +160,7 @@ fn every_field_made_wrong_is_refused_at_its_line_with_a_remedy() {
     let mut used = vec![false; allowed::RULES.len()];
     let mut failures = Vec::new();
     let mut totals = BTreeMap::<&str, Count>::new();
-    // The profiles are like the examples; judging them clean is enough.
+    // The profiles resemble the examples, so they are not mutated.
     for (name, text) in valid().into_iter().filter(|(name, _)| !name.contains("profiles")) {
         let (counts, wrong) = judge_all(&mutate::all(&tree(&text)), &mut used);
         failures.extend(

@@ -1,32 +1,31 @@
-//! Every way in which one field of a valid file is made wrong, generated from the tree of the file.
+//! Generates the single-field mutations of a valid file.
 
 use super::document::{Node, Path, text};
 
-/// A file with one field made wrong.
+/// A file with one mutated field.
 pub struct Mutation {
     pub class: &'static str,
-    /// The field in words.
+    /// The field's dotted path.
     pub path: String,
-    /// What was done to it.
+    /// A description of the mutation.
     pub how: String,
     pub yaml: String,
-    /// Where a mistake must be told: the first and last line of the field; for another key also the line around it, where
-    /// it is missing now.
+    /// The lines on which the error may be reported: the field's first and last, and for a renamed key also its parent's.
     pub lines: Vec<u64>,
-    /// What the remedy must suggest.
+    /// The name that the hint must suggest.
     pub suggest: Option<String>,
     /// The file of which this one may be another spelling.
     pub same_as: Option<String>,
 }
 
 enum Edit {
-    /// Another value.
+    /// Replaces the value.
     Value(Node),
-    /// Another key.
+    /// Renames the key.
     Key(String),
-    /// One more entry with this key and the same value.
+    /// Adds a sibling with this key and the same value.
     Beside(String),
-    /// The same entry again.
+    /// Duplicates the entry.
     Twice,
     Gone,
 }
@@ -173,7 +172,7 @@ fn sort(scalar: &str) -> &'static str {
     }
 }
 
-/// Wrong scalars for a scalar: (class, how, text).
+/// Invalid replacements for a scalar, as (class, description, YAML text).
 fn scalars(node: &Node) -> Vec<(&'static str, String, String)> {
     let Node::Scalar(scalar) = node else { return Vec::new() };
     let mut found = Vec::new();
@@ -212,7 +211,7 @@ fn scalars(node: &Node) -> Vec<(&'static str, String, String)> {
     found
 }
 
-/// A text with something in it that looks like nothing, or like something else.
+/// Variants of a string with invisible or confusable characters.
 fn odd(plain: &str) -> Vec<(&'static str, String)> {
     let quoted = |text: String| serde_json::Value::from(text).to_string();
     let escaped = |code: &str| format!("\"{}{code}\"", plain.replace('\\', "\\\\").replace('"', "\\\""));
@@ -231,7 +230,7 @@ fn odd(plain: &str) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// `known`: the key is a word of the format, so a remedy must name it; otherwise it is the operator's own name.
+/// Mutations of a key. If it is `known` to the format, rather than chosen by the user, the hint must suggest it.
 fn keys(key: &str, known: bool) -> Vec<Change> {
     let plain = key.trim_matches('"');
     let suggest = known.then(|| plain.to_owned());
@@ -276,7 +275,7 @@ fn keys(key: &str, known: bool) -> Vec<Change> {
     found
 }
 
-/// The key with two letters exchanged, with one too many, in capitals, and with the other dash.
+/// Misspellings of a key: two letters swapped, a letter added, capitalized, and with `-` for `_`.
 fn typos(key: &str) -> Vec<String> {
     let letters: Vec<char> = key.chars().collect();
     let mut swapped = letters.clone();

@@ -1,4 +1,4 @@
-//! Damaged files for the whole judge, kinds included: refused at a place with a remedy, or read to the end.
+//! Property tests of full validation: a damaged file is either accepted, or rejected with a position and a hint.
 
 use muster_coordinator::rpc::validate::judge;
 use muster_property::{Target, json, text};

@@ -1,4 +1,4 @@
-//! The schema that editors read: current, never stricter than the judge, and strict enough to be of use.
+//! The spec's JSON schema for editors must be current, never stricter than the validator, and strict enough to be useful.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ fn text() -> String {
     serde_json::to_string_pretty(&schema).expect("plain data always has a JSON form") + "\n"
 }
 
-/// The schema, ready to be asked.
+/// The compiled schema.
 pub struct Editor {
     schemas: Schemas,
     index: SchemaIndex,
@@ -33,7 +33,7 @@ impl Editor {
         Self { schemas, index }
     }
 
-    /// What it says against a file; absent = nothing. Files that are no data at all are not asked about.
+    /// The schema violation in a file, if any. Files that do not parse are skipped.
     pub fn complaint(&self, yaml: &str) -> Option<String> {
         let (value, _) = muster_spec::parse_document::<Value>(yaml).ok()?;
         self.complaint_about(&value)
@@ -61,7 +61,6 @@ fn what_is_valid_fits_the_schema() {
     }
 }
 
-/// Each line that is marked stands for a file of its own.
 #[test]
 fn what_is_wrong_at_first_sight_does_not_fit() {
     let editor = Editor::new();
@@ -106,8 +105,7 @@ fn what_is_wrong_at_first_sight_does_not_fit() {
     }
 }
 
-/// An editor that marks a good file wrong is worse than none. The other way round the numbers are printed: what the
-/// schema sees of the mistakes that the judge sees.
+/// False errors in an editor are worse than no schema. Also prints how many of the validator's errors the schema detects.
 #[test]
 fn the_schema_is_never_stricter_than_the_judge() {
     let editor = Editor::new();

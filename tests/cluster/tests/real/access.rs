@@ -1,4 +1,5 @@
-//! Who may call what, over the wire; the whole table is a unit test. An agent speaks for its own host only.
+//! Authorization over real connections, and that an agent can act only for its own host. The coordinator's own tests cover
+//! the full access table.
 
 use muster_cluster_tests::agent::{Agent, Session};
 use muster_cluster_tests::cluster::Cluster;
@@ -33,7 +34,7 @@ services:
     replicas: 2
 ";
 
-/// How calls of each kind end on a connection.
+/// The status of a sample of RPCs on this connection.
 async fn tried(channel: &Channel) -> Vec<(&'static str, Status)> {
     let mut control = ControlClient::new(channel.clone());
     let mut raft = RaftClient::new(channel.clone());
@@ -71,7 +72,7 @@ async fn each_role_calls_its_own_and_nothing_else() {
         assert!(viewer.status().await.is_ok());
         let operator = cluster.issue(0, "oleg", "operator").await.expect("root can");
         let operator = Operator::new(&operator, at, &cluster.clock);
-        // It may ask for connections; there is only no such service.
+        // `Conn` is authorized, and fails only because the service does not exist.
         all(&tried(&operator.channel()).await, Code::PermissionDenied, &["Status", "Conn"]);
 
         let context = &cluster.operator(0).context;
@@ -161,7 +162,7 @@ async fn an_agent_changes_nothing_on_another_host() {
         let (plan_of_honest, his) = plan(&honest).await;
         let (plan_of_liar, own) = plan(&liar).await;
         assert_ne!(his.member, own.member);
-        // It reports its own member and the other host's; only the first is believed.
+        // The agent reports its own member and another host's. Only its own is accepted.
         liar.report(plan_of_liar.generation, vec![running(&his), running(&own)]).await;
         until("its own member runs", async || {
             let seen = member(&cluster, &own).await;
@@ -177,7 +178,7 @@ async fn an_agent_changes_nothing_on_another_host() {
             if seen.running_since.is_some() { Ok(()) } else { Err(seen) }
         })
         .await;
-        // And an empty report of the other one takes nothing away.
+        // Omitting the other host's member from a report does not affect it either.
         liar.report(plan_of_liar.generation, vec![running(&own)]).await;
         tokio::time::sleep(std::time::Duration::from_millis(600)).await;
         assert!(member(&cluster, &his).await.running_since.is_some());

@@ -1,4 +1,4 @@
-//! A host of a platform that was lost joins the rebuilt one: the same host, with everything that it had.
+//! A host joins a rebuilt platform with `--adopt`, and keeps its identity and state.
 
 use std::path::Path;
 
@@ -59,7 +59,7 @@ async fn a_host_of_a_lost_platform_is_adopted_by_the_rebuilt_one() {
         assert_eq!(kept.each_ref().map(|file| read(file)), before);
         assert!(state.join("identity.before/host.json").exists());
 
-        // What the agent then says of what it runs: `agent/src/reconcile/worker_tests.rs`.
+        // The agent's own tests cover what it then reports.
         let (key, at) = (IdentityDir::new(&state).key().expect("the key"), rebuilt.nodes[0].address);
         let token = rebuilt.token("host").await;
         let agent = Agent::join_with(key, at, &token, "h1", &rebuilt.clock()).await.expect("the same key");

@@ -1,5 +1,5 @@
-//! Attacks on a coordinator's port: lengths that lie, compression, floods, lack of files, specs without measure, names that
-//! break out. Each time others are served meanwhile or soon after, and memory stays small.
+//! Hostile input on a coordinator's port: false lengths, compression, floods, file descriptor exhaustion, oversized specs
+//! and injection. Other clients must be served during each attack or soon after, and memory must stay bounded.
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -28,14 +28,14 @@ use tonic::body::Body;
 use tonic::transport::Channel;
 use tower::ServiceExt as _;
 
-/// What an attack may cost a coordinator, MiB.
+/// The memory growth allowed per attack, in MiB.
 const GROWTH_MAX: u64 = 16;
 /// An answer within this time is quick, whatever it took before: the attack and the client share two cores.
 const NOISE: Duration = Duration::from_millis(50);
-/// The code of gRPC's status in an answer; `None`: the connection or stream was ended without one.
+/// A response's gRPC status code; `None` if the connection or stream closed without one.
 type Refused = Option<Code>;
 
-/// A call with a body of our own making.
+/// A `Plan` request with an arbitrary body.
 fn request(encoding: Option<&str>, body: Body) -> http::Request<Body> {
     let mut request = http::Request::post("http://coordinator/muster.control.v1.Control/Plan")
         .header("content-type", "application/grpc")
@@ -46,7 +46,7 @@ fn request(encoding: Option<&str>, body: Body) -> http::Request<Body> {
     request.body(body).expect("a request")
 }
 
-/// What such a call is answered.
+/// Sends a [`request`] and returns its status code.
 async fn raw(channel: &Channel, encoding: Option<&str>, body: Body) -> Refused {
     let asked = tokio::time::timeout(ANSWER, channel.clone().oneshot(request(encoding, body))).await;
     let reply = asked.expect("an answer in time").ok()?;
@@ -61,12 +61,12 @@ async fn raw(channel: &Channel, encoding: Option<&str>, body: Body) -> Refused {
     rest.trailers().and_then(code)
 }
 
-/// The five bytes before a message: whether it is compressed, and how long it says that it is.
+/// A gRPC message with an arbitrary compression flag and declared length.
 fn frame(compressed: bool, length: u32, content: &[u8]) -> Vec<u8> {
     [&[u8::from(compressed)][..], &length.to_be_bytes(), content].concat()
 }
 
-/// A body that says this and then nothing more, without an end.
+/// A body that sends `start` and then stalls forever.
 fn unfinished(start: impl Into<Bytes>) -> Body {
     let start: Bytes = start.into();
     let first = futures::stream::iter([Ok::<_, Infallible>(Frame::data(start))]);
@@ -82,14 +82,14 @@ fn trickle() -> Body {
     Body::new(StreamBody::new(stream))
 }
 
-/// Time for a new connection and one answer on it.
+/// The time to open a new connection and get a response on it.
 async fn answers_anew(cluster: &Cluster) -> Duration {
     let begin = Instant::now();
     until("a new connection is served", async || cluster.operator(0).status().await).await;
     begin.elapsed()
 }
 
-/// Connections from one of this machine's addresses on which not a byte is said.
+/// Opens idle connections from the loopback address that ends in `from`.
 async fn silent(from: u8, count: usize, to: SocketAddr) -> Vec<TcpStream> {
     let most = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).expect("as many files as we may");
@@ -111,8 +111,8 @@ async fn thousand_silent(node: &Node) -> Vec<TcpStream> {
     held
 }
 
-/// The time within which 99 of 100 answers come over an open connection beside what `attack` makes. The best of three rounds
-/// counts: the attack is repeated for each, while other processes are busy only now and then.
+/// The 99th percentile of latency on an open connection during `attack`. Takes the best of three rounds, because each has
+/// the attack, whereas load from other processes is sporadic.
 async fn p99<T>(operator: &Operator, mut attack: impl AsyncFnMut() -> T) -> Duration {
     let mut best = Duration::MAX;
     for _ in 0..3 {
@@ -146,7 +146,7 @@ async fn a_length_that_lies_and_a_compressed_message_are_refused_before_memory_i
             let refused = raw(&channel, None, unfinished(frame(false, length, b"short"))).await;
             assert_eq!(refused, Some(Code::OutOfRange), "{length} bytes announced");
         }
-        // A bomb would be of kilobytes here and of gigabytes there: nothing compressed is even looked at.
+        // Compressed messages are rejected unread, which rules out decompression bombs.
         for encoding in [None, Some("gzip"), Some("zstd"), Some("deflate"), Some("identity")] {
             let refused = raw(&channel, encoding, unfinished(frame(true, 64, &[0x1f; 64]))).await;
             let right = matches!(refused, Some(Code::Unimplemented | Code::Internal));
@@ -167,7 +167,7 @@ async fn long_messages_without_an_end_are_refused_to_whoever_sends_many() {
         early.status().await.expect("it serves");
         let eve = cluster.issue(0, "eve", "viewer").await.expect("root can");
         let before = node.memory_mib();
-        // All but the end of the longest message that an operator may send.
+        // Most of a message of the maximum size.
         let most = Bytes::from(frame(false, 1 << 20, " ".repeat(1_000 << 10).as_bytes()));
         let mut sent = tokio::task::JoinSet::new();
         for _ in 0..4 {
@@ -177,7 +177,7 @@ async fn long_messages_without_an_end_are_refused_to_whoever_sends_many() {
                 sent.spawn(async move { raw(&channel, None, unfinished(most)).await });
             }
         }
-        // The others wait for their ends, which nobody sends.
+        // The other requests keep waiting for the rest of their bodies.
         for _ in 0..150 {
             let refused = sent.join_next().await.expect("there are more").expect("an answer");
             assert_eq!(refused, Some(Code::ResourceExhausted));
@@ -237,7 +237,7 @@ async fn silence_from_many_addresses_ends_by_itself() {
             held.extend(silent(from, 125, node.address).await);
         }
         early.status().await.expect("an open connection is served");
-        // The places for handshakes are all taken; each is given back after five seconds.
+        // All handshake slots are in use, and each is released after five seconds.
         let took = answers_anew(&cluster).await;
         assert!(
             took < Duration::from_secs(12),
@@ -261,7 +261,7 @@ async fn streams_that_are_reset_as_fast_as_they_open_end_their_connection() {
         let (mut opened, mut worst) = (0, Duration::ZERO);
         while opened < 20_000 && Instant::now() < end {
             for _ in 0..200 {
-                // Long enough to go out, too short for an answer; dropping the call resets its stream.
+                // Long enough to send the request, but not to get a response. Dropping the call resets its stream.
                 let call = raw_status(&attacker);
                 drop(tokio::time::timeout(Duration::from_micros(50), call).await);
                 opened += 1;
@@ -311,8 +311,8 @@ async fn without_file_descriptors_it_waits_and_then_serves_again() {
     .await;
 }
 
-/// What is asked for, and the limit that the refusal must name. Some do not fit into a message. The others fill a file as far as
-/// they can, and go on where it is read.
+/// Oversized specs, as (description, YAML, expected error). Some exceed the message size; the others fit, and hit a limit of
+/// the parser or validator.
 fn oversized() -> Vec<(&'static str, String, &'static str)> {
     const MESSAGE: &str = "the limit is: 1048576 bytes";
     const DEPTH: &str = "the limit is 40 levels";
@@ -347,7 +347,7 @@ fn oversized() -> Vec<(&'static str, String, &'static str)> {
             format!("x: &a {}\nz: [{}]\n", "x".repeat(150_000), "*a,".repeat(400)),
             "the limit is 2097152 bytes",
         ),
-        // Thousands of words for which a similar one could be looked for.
+        // Thousands of names that could each trigger a search for a spelling suggestion.
         ("15,000 unknown parameters", file(databases), "PostgreSQL has no parameter `q"),
         (
             "15,000 unknown settings",
@@ -358,7 +358,7 @@ fn oversized() -> Vec<(&'static str, String, &'static str)> {
     ]
 }
 
-/// What an administrator is told who applies this.
+/// The error text for applying this spec.
 async fn refusal(mut administrator: ControlClient<Channel>, yaml: String) -> String {
     let request = pb::SpecRequest { caller: None, yaml, at: 0, ..Default::default() };
     match within(ANSWER, administrator.apply(request)).await {
@@ -380,7 +380,7 @@ async fn specs_without_measure_are_refused_with_the_limit_while_others_are_serve
         early.status().await.expect("it serves");
         let before = node.memory_mib();
         for (what, yaml, limit) in oversized() {
-            // More at once than a coordinator has threads for calls.
+            // More concurrent requests than the coordinator has worker threads.
             let mut asked = tokio::task::JoinSet::new();
             for _ in 0..3 {
                 asked.spawn(refusal(cluster.operator(0).control(), yaml.clone()));
@@ -462,7 +462,7 @@ async fn nobody_writes_lines_or_colours_into_the_log() {
             );
             operator.schedule(None, &text, "cordoned").await.expect_err("no such host");
             operator.token(&text, 0).await.expect_err("no such role");
-            // The reason why a report cannot be read holds the word that is not known, and is logged.
+            // The decoding error quotes the unknown variant, and is logged.
             let report = serde_json::json!({ "members": [{ "state": text }] }).to_string().into_bytes();
             assert!(session.send(from_agent::Message::Report(report.into())).await, "the session is over");
         }
@@ -501,7 +501,7 @@ async fn names_that_break_out_of_files_and_statements_are_refused() {
         let mut tried = 0;
         for hostile in HOSTILE {
             let text = serde_json::json!(hostile).to_string();
-            // An absolute path is the container's own: it leads out of nothing.
+            // An absolute path is valid here, because it is inside the container.
             let absolute = hostile.starts_with('/');
             for field in FIELDS.iter().filter(|field| !(absolute && field.contains(PATH))) {
                 let judged = plan(field.replace('@', &text)).await.expect("an answer");
@@ -520,10 +520,10 @@ async fn names_that_break_out_of_files_and_statements_are_refused() {
     .await;
 }
 
-/// What a field has that takes a path inside the container.
+/// Identifies the fields that take a path inside the container.
 const PATH: &str = "path: @";
 
-/// Places in a spec from which a text goes into file names, SQL, templates or the engine's API.
+/// Spec fields whose values reach file names, SQL, templates or Docker's API. `@` marks the value.
 const FIELDS: &[&str] = &[
     "  @: { kind: app, image: 'web:1' }\n",
     "  pg: { kind: postgres, mode: single, users: [{ name: @ }] }\n",

@@ -1,4 +1,4 @@
-//! The platform's CA is rotated: nobody who is there is cut off, and nobody who was not gets in.
+//! CA rotation: nodes that take part stay connected, and holders of old certificates are rejected afterwards.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,7 +22,7 @@ async fn show(cluster: &Cluster) -> CaView {
     .await
 }
 
-/// Names of those who are waited for.
+/// The names of everything that the rotation waits for.
 async fn waits(cluster: &Cluster) -> Vec<String> {
     show(cluster).await.waits.into_iter().map(|wait| wait.name).collect()
 }
@@ -40,7 +40,7 @@ async fn join(cluster: &Cluster, at: usize, name: &str) -> Agent {
     Agent::join(cluster.nodes[at].address, &token, name, &cluster.clock()).await.expect("joins")
 }
 
-/// What an agent does when the leader says that there are other CAs than it has.
+/// Renews the agent's certificate and reports the new CA, as a real agent does when the leader's fingerprint changes.
 async fn follow(cluster: &Cluster, at: usize, agent: &mut Agent, session: &Session) {
     until("the agent has what the leader has", async || {
         let said = session.heard().ca;
@@ -95,7 +95,7 @@ async fn sessions_go_on_and_certificates_of_the_ca_before_end() {
         let refused = control.rotate_ca(RotateCaRequest::default()).await.expect_err("one is under way");
         assert!(refused.message().contains("already in progress"), "{refused}");
 
-        // A token from before is good until the end.
+        // An older token is valid until the rotation ends.
         let mut third = Agent::join(at, &token, "h3", &cluster.clock()).await.expect("an old token joins");
         let third_session = third.session(at, "boot").await.expect("a session");
         follow(&cluster, leader, &mut first, &sessions[0]).await;
@@ -105,7 +105,7 @@ async fn sessions_go_on_and_certificates_of_the_ca_before_end() {
             if waits == ["h2"] { Ok(()) } else { Err(waits) }
         })
         .await;
-        // Its operator, who did not look meanwhile, is still let in.
+        // An operator who has not renewed is still accepted.
         old_operator(&cluster, &slept, leader).await.expect("both CAs are trusted");
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert!(show(&cluster).await.begun.is_some(), "it ended without h2");
@@ -114,7 +114,7 @@ async fn sessions_go_on_and_certificates_of_the_ca_before_end() {
         println!("rotated in {:?}", began.elapsed());
         assert_eq!(view.cas.len(), 1);
 
-        // Nobody was cut off.
+        // No session was interrupted.
         for session in sessions.iter().chain([&third_session]) {
             let acks = session.heard().acks;
             until("another beat is acknowledged", async || {
@@ -124,7 +124,7 @@ async fn sessions_go_on_and_certificates_of_the_ca_before_end() {
             .await;
             assert!(session.heard().ended.is_none());
         }
-        // All coordinators show a certificate of the new one only.
+        // A client that trusts only the new CA can reach every coordinator.
         let context = cluster.operator(leader).context;
         let cas = CaFacts::all(&context.ca_pem).expect("a CA");
         assert_eq!((cas.len(), cas[0].digest.to_string()), (1, view.cas[0].digest.clone()));
@@ -141,7 +141,7 @@ async fn sessions_go_on_and_certificates_of_the_ca_before_end() {
         let said = cluster.cli(&slept, &["status"]).await;
         assert!(!said.ok && said.err.contains("admin issue"), "{said:?}");
 
-        // The certificate of before is refused, also by a client that trusts the new CA.
+        // An old certificate is rejected even if its holder trusts the new CA.
         let mut thief = join(&cluster, leader, "h4").await;
         let fresh = thief.session(at, "boot").await;
         fresh.expect("a new host's session");
@@ -191,7 +191,7 @@ async fn it_goes_on_under_another_leader_and_without_a_host_that_is_gone() {
         assert!(done.ok, "{done:?}");
         follow(&cluster, next, &mut first, &again).await;
 
-        // The killed coordinator comes back, and so does nobody else of before.
+        // The killed coordinator can return, but the skipped host cannot.
         cluster.nodes[leader].start();
         until("it serves again", async || cluster.operator(leader).status().await).await;
         let mine = first.session(cluster.nodes[next].address, "boot").await;
@@ -222,7 +222,7 @@ async fn a_coordinator_that_was_away_follows_although_one_leads_that_came_meanwh
             cluster.join(name).await;
         }
         cluster.voters(5).await;
-        // Who ends hands over, mostly to the newest one.
+        // A leader that shuts down transfers leadership, usually to the newest node.
         let mut leader = cluster.leader().await;
         while leader < 3 {
             cluster.nodes[leader].terminate().await;

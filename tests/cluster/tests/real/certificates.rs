@@ -1,4 +1,4 @@
-//! Certificates that run out, and such as are revoked.
+//! Expiry, renewal and revocation of certificates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-/// Certificates that the coordinators show to somebody who pins no keys: each must be in force.
+/// The coordinators' certificates. The client pins no keys, so each must be valid.
 async fn shown(cluster: &Cluster) -> Vec<PeerCertificate> {
     let context = &cluster.operator(0).context;
     let trust = Arc::new(Trust::new(context.platform.clone(), &[&context.ca_pem]).expect("a CA"));
@@ -91,7 +91,7 @@ async fn short_lives_are_renewed_and_an_expired_agent_can_only_renew() {
     .await;
 }
 
-/// A connection of an operator that stays open. Resolves to the time at which it ended, also if nobody waited by then.
+/// Opens an event stream. The future yields the time at which it ended, even if it is awaited later.
 pub async fn follow(operator: &Operator) -> impl Future<Output = Instant> + use<> {
     let request = EventsRequest { from: 0, tail: 1, follow: true, allow_stale: false };
     let mut stream = within(ANSWER, operator.control().events(request)).await.expect("events").into_inner();
@@ -103,8 +103,7 @@ pub async fn follow(operator: &Operator) -> impl Future<Output = Instant> + use<
     async move { open.join_next().await.expect("one task").expect("no panic") }
 }
 
-/// Why a revoked caller is refused. The coordinator also cuts its connection, and may do so in the middle of a call:
-/// such a call is made again.
+/// The error that a revoked caller gets. Retries calls that were interrupted because the coordinator closed the connection.
 pub async fn refusal(mut call: impl AsyncFnMut() -> Result<(), Status>) -> Status {
     for _ in 0..20 {
         let status = call().await.expect_err("revoked");
@@ -118,7 +117,8 @@ pub async fn refusal(mut call: impl AsyncFnMut() -> Result<(), Status>) -> Statu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revocation_cuts_open_streams_on_every_coordinator() {
-    /// As promised. A follower hears of the entry with the next heartbeat, and looks through its connections twice a second.
+    /// The documented limit. A follower learns of the entry with the next heartbeat, and checks its connections twice a
+    /// second.
     const WITHIN: Duration = Duration::from_secs(2);
     bounded(Box::pin(async {
         let cluster = Cluster::three().await;
@@ -137,7 +137,7 @@ async fn revocation_cuts_open_streams_on_every_coordinator() {
         let beside = follow(&cluster.operator((leader + 1) % 3)).await;
 
         let revoke = async |serial: &str| {
-            // Root on a follower.
+            // Revoke through a follower's admin socket.
             let done = cluster.nodes[(leader + 1) % 3]
                 .once(&["admin", "revoke", "--serial", serial, "--why", "stolen"])
                 .await;

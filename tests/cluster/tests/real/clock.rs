@@ -1,4 +1,4 @@
-//! Clocks that are set, and a platform that was off until every certificate had run out.
+//! Clock steps, and a platform that was off until all certificates had expired.
 
 use std::fs;
 use std::sync::Arc;
@@ -51,14 +51,14 @@ async fn a_clock_that_was_ahead_lets_no_token_expire_at_once() {
     .await;
 }
 
-/// At once: a file that is half written would be another step.
+/// Sets the clock offset atomically: a partly written file would cause an extra step.
 fn set_clock(node: &Node, by: &str) {
     let file = node.clock_file.as_ref().expect("its clock can be set");
     let new = file.with_extension("new");
     fs::write(&new, by).and_then(|()| fs::rename(&new, file)).expect("the folder is ours");
 }
 
-/// By how many whole hours the platform's time is ahead once a change was stamped.
+/// Commits a change, and returns how many whole hours the platform's time is ahead.
 async fn hours_ahead(cluster: &Cluster) -> u64 {
     cluster.token("host").await;
     let at = cluster.status(cluster.leader().await).await.at.0;
@@ -126,7 +126,7 @@ async fn after_two_months_off_it_elects_renews_and_serves() {
         let denied = old.status().await.expect_err("the first administrator's certificate has run out");
         assert_eq!(denied.code(), Code::Unauthenticated, "{denied}");
 
-        // Somebody who pins no key believes them again: they have renewed themselves.
+        // The coordinators have renewed their certificates, so a client without pinned keys accepts them again.
         let trust = Arc::new(Trust::new(old.context.platform.clone(), &[&old.context.ca_pem]).expect("a CA"));
         let tls = Tls::new(None, trust, Arc::new(PinnedKeys::default()), cluster.clock());
         let tls = tls.client_config().expect("TLS");
@@ -136,7 +136,7 @@ async fn after_two_months_off_it_elects_renews_and_serves() {
         }
         let seen = cluster.cli(&context, &["-o", "json", "status"]).await;
         assert!(seen.ok, "{seen:?}");
-        // The expired one renews itself: nobody took it back.
+        // The expired context was not revoked, so it is renewed automatically.
         let seen = cluster.cli(&cluster.context, &["-o", "json", "status"]).await;
         assert!(seen.ok, "{seen:?}");
     }))

@@ -1,4 +1,4 @@
-//! Coordinators that come, go, die for good, and directories that are used twice.
+//! Adding, removing and replacing coordinators, and detecting a duplicated data directory.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -67,7 +67,7 @@ async fn one_becomes_three_and_five_and_one_again_while_changes_go_on() {
             assert_eq!(names.len(), 5, "{all:?}");
             let shown = cluster.cli(&cluster.context, &["coordinator", "ls"]).await;
             println!("{}", shown.out);
-            // The first one leads: leadership moves before it goes.
+            // The first node is the leader, and transfers leadership before its removal.
             for (at, name) in [(0, "first"), (1, "second"), (2, "third"), (3, "fourth")] {
                 let removed = remove(&cluster, name).await;
                 assert!(removed.ok, "{name}: {removed:?}");
@@ -97,7 +97,7 @@ async fn one_becomes_three_and_five_and_one_again_while_changes_go_on() {
     .await;
 }
 
-/// The CLI with a context of its own: two programs do not write one file.
+/// Runs the CLI with a separate context file, so that concurrent processes do not write the same one.
 async fn cli(home: &Path, context: &Path, words: &[&str]) -> Ended {
     let mut command = tokio::process::Command::new(muster_cluster_tests::programs::cli());
     command.arg("--context").arg(context).args(words).env("HOME", home).kill_on_drop(true);
@@ -114,7 +114,7 @@ async fn a_dead_coordinator_is_replaced_and_its_ghost_stops_by_itself() {
         let other = (leader + 2) % 3;
         group(&cluster).await;
         cluster.nodes[dead].kill().await;
-        // At once: a removal that is begun cannot be taken back, and would need the dead one's word.
+        // Refused even right after the failure: the change could not be undone, and would need the dead voter to commit.
         let refused = remove(&cluster, names[other]).await;
         assert_eq!(refused.code, Some(3), "{refused:?}");
         assert!(refused.err.contains("bring back or remove"), "{refused:?}");
@@ -125,7 +125,7 @@ async fn a_dead_coordinator_is_replaced_and_its_ghost_stops_by_itself() {
         cluster.join("fresh").await;
         cluster.voters(3).await;
 
-        // The lost host comes back as it was.
+        // The removed coordinator restarts with its old directory.
         cluster.nodes[dead].start();
         assert_eq!(cluster.nodes[dead].ended().await, Some(78), "{}", cluster.nodes[dead].said());
         let again = cluster.nodes[dead].run_to_end().await;
@@ -196,7 +196,7 @@ fn copy(from: &Path, to: &Path) {
 async fn a_directory_on_two_machines_and_another_address_are_named() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
-        // Its own directory elsewhere, at another address, while the first one runs.
+        // Start a copy of the directory at another address while the original runs.
         let twin = Node::new(cluster.path(), "twin", None);
         // Paused, so that no file is written or renamed during the copy.
         cluster.nodes[2].pause(true);
@@ -204,7 +204,7 @@ async fn a_directory_on_two_machines_and_another_address_are_named() {
         cluster.nodes[2].pause(false);
         let refused = twin.run_to_end().await;
         assert!(refused.code == Some(78) && refused.err.contains("in use on two machines"), "{refused:?}");
-        // Started while the first one was down: it notices when that comes back.
+        // A copy that started while the original was down stops when the original returns.
         cluster.nodes[2].kill().await;
         let mut twin = twin;
         twin.start();

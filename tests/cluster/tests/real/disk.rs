@@ -1,4 +1,4 @@
-//! A disk that is full: changes are refused with the reason, beats and reads go on, space brings all back.
+//! A full disk: changes are rejected with the reason, heartbeats and reads continue, and freeing space restores service.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,7 +20,7 @@ impl SmallDisk {
         Self(at.to_owned())
     }
 
-    /// Takes all that is left.
+    /// Uses up all free space.
     fn fill(&self) {
         let mut file = std::fs::File::create(self.0.join("filler")).expect("a file");
         let block = vec![1_u8; 64 << 10];

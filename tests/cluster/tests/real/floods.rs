@@ -1,4 +1,4 @@
-//! HTTP/2 frames that cost their sender nothing, as fast as they go out: others are served meanwhile, and memory stays small.
+//! Floods of cheap HTTP/2 frames. Other clients must still be served, and memory must stay bounded.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +18,9 @@ const SETTINGS: u8 = 4;
 const PING: u8 = 6;
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 4;
-/// How long each flood lasts, unless the coordinator hangs up before.
+/// How long each flood lasts, unless the coordinator closes the connection first.
 const FLOOD: Duration = Duration::from_secs(2);
-/// What a flood may cost a coordinator, MiB.
+/// The memory growth allowed per flood, in MiB.
 const GROWTH_MAX: u64 = 32;
 
 /// A frame of HTTP/2 (RFC 9113, 4.1).
@@ -29,7 +29,7 @@ fn frame(kind: u8, flags: u8, stream: u8, content: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags, 0, 0, 0, stream], content].concat()
 }
 
-/// A call, its headers written out (RFC 7541, 6.2.2).
+/// The header block of a request, as literal fields (RFC 7541, 6.2.2).
 fn call() -> Vec<u8> {
     let fields = [
         (":method", "POST"),
@@ -43,7 +43,8 @@ fn call() -> Vec<u8> {
     fields.iter().flat_map(|(name, value)| [vec![0], text(name), text(value)].concat()).collect()
 }
 
-/// Sends `start` and then `again` and again; how often, and whether the coordinator hung up. With `deaf` nothing is read.
+/// Sends `start`, then `again` repeatedly. Returns the count, and whether the coordinator closed the connection. If `deaf`,
+/// responses are not read.
 async fn flood(
     stream: impl AsyncRead + AsyncWrite + Send + 'static,
     start: Vec<u8>,
@@ -83,9 +84,9 @@ async fn floods_of_cheap_frames_keep_nobody_out() {
         let hello = [PREFACE, &frame(SETTINGS, 0, 0, &[])].concat();
         let with = |more: Vec<u8>| [hello.clone(), more].concat();
         let headers = |flags| with(frame(HEADERS, flags, 1, &call()));
-        // The last word: whether the coordinator hangs up.
+        // The last field is whether the coordinator must close the connection.
         let floods = [
-            // Headers without an end: 16 KiB of one field's name each time.
+            // An endless header block, 16 KiB per frame.
             ("CONTINUATION", headers(0), frame(CONTINUATION, 0, 1, &[0; 16 << 10]), true),
             ("empty CONTINUATION", headers(0), frame(CONTINUATION, 0, 1, &[]), true),
             ("empty DATA", headers(END_HEADERS), frame(DATA, 0, 1, &[]), true),

@@ -1,4 +1,4 @@
-//! Coordinators that die, end and start again; agents that have one identity.
+//! Crashes, shutdowns and restarts of coordinators, and agents that share an identity.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use muster_model::view::PlatformView;
 use tokio::time::Instant;
 use tonic::Code;
 
-/// Tries through any of these coordinators until it is done.
+/// Sets the scheduling mode of `h1`, retrying at each coordinator until one succeeds.
 async fn cordon_anywhere(operators: &[Operator], scheduling: &str) {
     until("a change", async || {
         let mut last = None;
@@ -33,7 +33,7 @@ async fn the_platform_outlives_its_leader_and_a_stop_of_all() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
         let token = cluster.token("host").await;
-        // A follower takes hosts in as well.
+        // Hosts can also join through a follower.
         let leader = cluster.leader().await;
         let follower = (leader + 1) % 3;
         let at = cluster.nodes[follower].address;
@@ -58,7 +58,7 @@ async fn the_platform_outlives_its_leader_and_a_stop_of_all() {
         for at in &others {
             cluster.nodes[*at].kill().await;
         }
-        // It was away and is alone: what it knows is no newer snapshot than those that it kept before.
+        // A lagging coordinator without a quorum must not save a scheduled snapshot.
         let kept = cluster.nodes[leader].dir.join("snapshots");
         std::fs::remove_dir_all(&kept).expect("its snapshots");
         cluster.nodes[leader].start();
@@ -152,7 +152,7 @@ async fn a_coordinator_that_cannot_keep_snapshots_still_ends_in_order() {
 async fn an_interrupted_first_run_is_finished_by_the_next_one() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::single().await;
-        // As it is when the power fails before the last step: all is recorded, but `init`'s files are still there.
+        // Simulate a power loss before the last step: everything is in the log, but the bootstrap files remain.
         cluster.nodes[0].kill().await;
         let other = Node::new(cluster.path(), "other", None);
         let (own, file) = (other.address.to_string(), cluster.path().join("x.json").display().to_string());
@@ -163,7 +163,7 @@ async fn an_interrupted_first_run_is_finished_by_the_next_one() {
         cluster.nodes[0].start();
         cluster.status(0).await;
         assert!(!cluster.nodes[0].dir.join("bootstrap").exists(), "the CA's key is still on disk");
-        // The recorded key is the one in use, not the one that was found.
+        // The CA in the log is used, not the one in those files.
         let token = cluster.token("host").await;
         let at = cluster.nodes[0].address;
         let agent = Agent::join(at, &token, "h1", &cluster.clock()).await.expect("joins");
@@ -188,7 +188,7 @@ async fn a_directory_is_one_process_and_an_empty_log_is_refused() {
             "{again:?}"
         );
 
-        // A coordinator that joined, was stopped before it heard anything, and starts again.
+        // A joined coordinator can restart before it has received any entry.
         let mut joiner = Node::new(cluster.path(), "joiner", None);
         let (own, asked) = (joiner.address.to_string(), cluster.nodes[0].address.to_string());
         let token = cluster.token("coordinator").await;
@@ -216,7 +216,7 @@ async fn a_directory_is_one_process_and_an_empty_log_is_refused() {
     .await;
 }
 
-/// Lets a session beat, and report a condition that is called like its run.
+/// Waits for an acknowledged heartbeat, then reports a condition named after the run.
 async fn speak(session: &Session, run: &str) {
     until("a beat is acknowledged", async || {
         let heard = session.heard();
@@ -227,7 +227,7 @@ async fn speak(session: &Session, run: &str) {
     session.report_with(Generation::default(), Vec::new(), vec![mark]).await;
 }
 
-/// What operators are told of clones beside what this run reported; an error while they do not see that.
+/// The clone notice in the status, if any. Fails until the status shows this run's report.
 async fn told_of_clones(cluster: &Cluster, run: &str) -> Result<Option<String>, String> {
     let view = cluster.status(0).await;
     let conditions = &view.hosts[0].conditions;
@@ -245,7 +245,7 @@ async fn a_host_and_its_clone_do_not_take_turns_and_are_named_until_one_is_left(
         let token = cluster.token("host").await;
         let agent = Agent::join(at, &token, "h1", &cluster.clock()).await.expect("joins");
 
-        // As when an agent is started again: its session ends the one before, and nobody is accused.
+        // This looks like an agent restart: the new session replaces the old one, and no clone is reported.
         let before = agent.session(at, "first").await.expect("a session");
         speak(&before, "first").await;
         let clone = agent.session(at, "clone").await.expect("a second session");
@@ -257,7 +257,7 @@ async fn a_host_and_its_clone_do_not_take_turns_and_are_named_until_one_is_left(
         let told = until("its report is seen", async || told_of_clones(&cluster, "clone").await).await;
         assert_eq!(told, None);
 
-        // The first one is there still, so they are two machines.
+        // The first run reconnects, which proves that there are two machines.
         let first = agent.session(at, "first").await.expect("its next session");
         speak(&first, "first").await;
         let told = until("the clone is named", async || {
@@ -275,7 +275,7 @@ async fn a_host_and_its_clone_do_not_take_turns_and_are_named_until_one_is_left(
         }
         assert!(first.heard().ended.is_none(), "{:?}", first.heard());
 
-        // The clone is stopped: nothing is said any more, and the host's agent may start again.
+        // Once the clone has stopped, the notice clears and the host's agent can restart.
         until("the clone is forgotten", async || match told_of_clones(&cluster, "first").await? {
             None => Ok(()),
             Some(told) => Err(told),

@@ -1,5 +1,4 @@
-//! Clients change and read one thing through all coordinators while these are killed and paused; a library judges what
-//! they were told.
+//! Checks that reads and writes through all coordinators are linearizable while coordinators are killed and frozen.
 
 use std::time::Duration;
 
@@ -11,12 +10,11 @@ use muster_cluster_tests::register::Register;
 use muster_property::History;
 use tokio::time::{sleep, timeout};
 
-/// Clients at once.
 const CLIENTS: usize = 5;
-/// Faults of one round.
+/// Faults per round.
 const FAULTS: usize = 3;
 
-/// Kills or pauses the leader or another one, and lets it come back.
+/// Kills or freezes the leader or a follower, then restores it.
 async fn fault(cluster: &mut Cluster, random: &mut Random) -> String {
     let leader = cluster.leader().await;
     let at = if random.below(4) == 0 { (leader + 1) % 3 } else { leader };
@@ -58,7 +56,7 @@ async fn round(seed: u64) {
     println!("seed {seed}: {known} operations, {open} open, judged in {took:?}; {}", faults.join(", "));
 }
 
-/// `MUSTER_LINEAR_ROUNDS` rounds (2), the first of the seed `MUSTER_LINEAR_SEED` (random).
+/// Runs `MUSTER_LINEAR_ROUNDS` rounds (default 2), starting at the seed `MUSTER_LINEAR_SEED` (default: the time).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_clients_are_told_could_have_happened_one_after_the_other() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
@@ -67,7 +65,7 @@ async fn what_clients_are_told_could_have_happened_one_after_the_other() {
     let first = number("MUSTER_LINEAR_SEED").unwrap_or_else(|| now.map_or(1, |now| now.as_secs()));
     for seed in first..first + rounds {
         println!("round of seed {seed}");
-        // A platform of its own: what is left open in one round could happen in the next.
+        // Each round has its own platform, because an unresolved write could take effect in the next.
         timeout(Duration::from_secs(120), Box::pin(round(seed)))
             .await
             .expect("a round takes a quarter of a minute");

@@ -1,4 +1,4 @@
-//! What the real programs promise: each test starts its own coordinators on loopback.
+//! Tests of the real binaries. Each test starts its own coordinators on loopback.
 
 mod access;
 mod adoption;

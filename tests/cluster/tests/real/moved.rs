@@ -1,11 +1,11 @@
-//! A coordinator whose host got another address.
+//! A coordinator whose host's address has changed.
 
 use std::net::Ipv4Addr;
 
 use muster_cluster_tests::cluster::Cluster;
 use muster_cluster_tests::wait::{bounded, until};
 
-/// Where the leader is known to listen, as this coordinator says.
+/// The leader's advertised address, according to one coordinator.
 async fn leader(cluster: &Cluster, asked: usize) -> Result<String, String> {
     let view = cluster.operator(asked).status().await.map_err(|status| status.to_string())?;
     let leader = view.coordinators.into_iter().find(|one| one.leader);
@@ -26,7 +26,7 @@ async fn a_leader_that_the_others_cannot_connect_to_makes_way() {
         cluster.nodes[moved].address.set_ip(Ipv4Addr::new(127, 0, 0, 2).into());
         cluster.nodes[moved].start();
         cluster.nodes[second].start();
-        // The second one cannot ask it for a vote.
+        // The second node cannot reach it to request a vote, so only the moved node can win.
         until("the one that moved leads", async || match leader(&cluster, moved).await {
             Ok(at) if at == known => Ok(()),
             other => Err(other),

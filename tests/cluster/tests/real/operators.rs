@@ -1,4 +1,4 @@
-//! Operators' certificates: one for a call however often it is repeated; taken back over the wire, streams and all.
+//! Operators' certificates: issuing is idempotent, and revoking closes open streams.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 
 use super::certificates::{follow, refusal};
 
-/// As promised.
+/// The documented time within which a revocation takes effect.
 const WITHIN: Duration = Duration::from_secs(2);
 
 async fn issue(at: &Operator, serial: u64, key: &NodeKey, role: &str) -> Result<String, Status> {
@@ -45,7 +45,7 @@ fn read(pem: &str) -> PeerCertificate {
     PeerCertificate::from_pem(pem).expect("a certificate")
 }
 
-/// A context file of somebody else.
+/// Writes a context file for another operator.
 fn store(own: &Context, key: &NodeKey, certificate_pem: String, to: &Path) {
     let context = Context { certificate_pem, key_pem: key.pem(), ..own.clone() };
     context.store(to).expect("the context can be written");
@@ -59,7 +59,7 @@ async fn a_repeated_call_is_one_certificate_and_another_key_is_refused() {
         let key = NodeKey::generate().expect("a key");
 
         let first = read(&issue(&operators[0], 1, &key, "viewer").await.expect("a certificate"));
-        // Certificates count in seconds: a new one would end later.
+        // Validity has a resolution of one second, so a new certificate would now expire later.
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         for operator in &operators {
             let again = issue(operator, 1, &key, "viewer").await.expect("the certificate of before");

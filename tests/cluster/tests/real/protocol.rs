@@ -1,4 +1,4 @@
-//! The first words on a connection, and messages that are too long.
+//! Protocol negotiation and message size limits.
 
 use muster_cluster_tests::agent::{Agent, said};
 use muster_cluster_tests::cluster::Cluster;
@@ -85,7 +85,7 @@ async fn messages_that_are_too_long_are_refused_and_harm_nobody() {
         let report = vec![b' '; (4 << 20) + 1];
         session.send(from_agent::Message::Report(report.into())).await;
         until("the session ends", async || session.heard().ended.ok_or("open")).await;
-        // What cannot be read ends nothing: a newer agent may say more than this coordinator knows.
+        // An undecodable report does not end the session, because it may come from a newer agent.
         let session = agent.session(at, "boot").await.expect("a session");
         session.send(from_agent::Message::Report(b"{]".to_vec().into())).await;
         until("beats go on", async || {

@@ -1,4 +1,4 @@
-//! Every coordinator answers with what any of them acknowledged, and a repeated call has one effect.
+//! Every coordinator's reads include all acknowledged changes, and retried requests are idempotent.
 
 use muster_cluster_tests::agent::{Agent, Session, ask_to_join};
 use muster_cluster_tests::cluster::Cluster;

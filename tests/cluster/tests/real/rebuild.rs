@@ -1,4 +1,4 @@
-//! All coordinators and their disks lost: a new first one out of what a host's agent was given.
+//! Rebuilding the control plane from an agent's bundle, after all coordinators and their disks are lost.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ async fn rebuild(cluster: &Cluster, from: &[&str], more: &[&str]) -> Ended {
     cluster.nodes[0].once(&words).await
 }
 
-/// What was kept, as text.
+/// Decompresses a recovery copy of the state.
 fn unpacked(body: &str) -> String {
     let packed = STANDARD.decode(body).expect("base64");
     let mut text = String::new();
@@ -62,7 +62,7 @@ fn lose(directory: &Path) {
     std::fs::remove_dir_all(directory).expect("a directory that is there");
 }
 
-/// What an agent with a member of the database was given, until nothing is missing of it.
+/// Applies a spec with a database, and returns what the agent has received once it suffices for a rebuild.
 pub async fn given(cluster: &Cluster, agent: &Agent) -> Heard {
     let leader = cluster.nodes[cluster.leader().await].address;
     let session = until("a session", async || agent.session(leader, "boot").await).await;
@@ -148,7 +148,7 @@ async fn a_platform_without_any_coordinator_is_rebuilt_from_what_its_agents_kept
             "{:?}",
             view.notices
         );
-        // The identity before is of the CA that is lost: refused by both sides.
+        // The agent's old certificate is from the lost CA, so neither side trusts the other.
         assert!(agent.session(at, "boot").await.is_err());
         let token = cluster.token("host").await;
         let key = NodeKey::from_pem(pem.expose()).expect("the same key");

@@ -1,5 +1,4 @@
-//! A majority of the coordinators lost for good, a control plane set back to a saved snapshot, and what a thief or a forger gets
-//! out of the files.
+//! Recovery from permanent quorum loss, restoring snapshots, and protection against stolen or modified files.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -80,7 +79,7 @@ async fn the_survivor_that_knows_most_goes_on_alone_and_the_others_are_shut_out(
             "{audit:?}"
         );
 
-        // Both others come back as they were: a majority of the group before, and still nothing.
+        // The other two restart with their old directories. They must stop, although they are a majority of the old group.
         let others: Vec<usize> = (0..3).filter(|at| *at != best).collect();
         let second = recover(&cluster, others[0], &["--i-have-compared"]).await;
         assert!(!second.ok && second.err.contains("is running at"), "{second:?}");
@@ -176,8 +175,8 @@ fn holds(file: &[u8], bytes: &[u8]) -> bool {
     file.windows(bytes.len()).any(|part| part == bytes)
 }
 
-/// Fails if this snapshot has a secret in the clear, or one that another key opens. How many of those that an agent was `told`
-/// are in it.
+/// Asserts that a snapshot has no secret in plain text, and none that another key decrypts. Returns how many of the secrets
+/// in `told` it contains.
 fn sealed_by(right: &SealKey, file: &[u8], told: &BTreeMap<String, Vec<u8>>) -> usize {
     let (_, state) = snapshot_file::decode(file).expect("a snapshot");
     let state: serde_json::Value = serde_json::from_slice(state).expect("a state");
@@ -186,7 +185,7 @@ fn sealed_by(right: &SealKey, file: &[u8], told: &BTreeMap<String, Vec<u8>>) -> 
     let mut known = 0;
     for (name, row) in state["secrets"].as_object().expect("secrets") {
         let sealed = STANDARD.decode(row["sealed"].as_str().expect("text")).expect("base64");
-        // The next value of a secret is sealed for the place of the present one.
+        // A secret's next value has the same associated data as its current one.
         let place = name.split('@').next().unwrap_or(name).as_bytes();
         let plain = right.open(&sealed, place).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert!(wrong.open(&sealed, place).is_err(), "{name} is opened by any key");
@@ -215,7 +214,7 @@ async fn a_stolen_snapshot_gives_no_secret_without_the_key_that_sealed_them() {
         let known = sealed_by(&right, &std::fs::read(&stolen).expect("the file"), &secrets);
         assert!(known > 0, "none of the database's secrets is in the snapshot");
 
-        // Also with all else that the coordinator had, nothing is restored.
+        // Without the seal key, a restore fails even with all the coordinator's other files.
         let aside = cluster.path().join("aside.key");
         std::fs::rename(&key, &aside).expect("the key can be moved");
         let restore = ["restore", "--older", "--from", &stolen];
@@ -239,7 +238,7 @@ async fn a_line_of_the_audit_log_that_was_changed_on_the_disk_is_no_longer_belie
         let path = cluster.path().join("saved").display().to_string();
         let saved = cluster.cli(&cluster.context, &["snapshot", "save", &path]).await;
         assert!(saved.ok, "{saved:?}");
-        // Only the last commit of all could be taken for a write that did not end.
+        // Add a commit, because damage to the last one would be treated as a torn write.
         cluster.token("host").await;
         cluster.nodes[0].kill().await;
 
@@ -262,7 +261,7 @@ async fn a_line_of_the_audit_log_that_was_changed_on_the_disk_is_no_longer_belie
     .await;
 }
 
-/// What the agent of a host says on which all of this plan runs.
+/// The statuses that an agent reports when all members of this plan are running.
 fn running(plan: &HostPlan) -> Vec<MemberStatus> {
     let status = |member: &MemberPlan| MemberStatus {
         member: member.member,
@@ -288,7 +287,7 @@ fn hashes(plan: &HostPlan) -> BTreeMap<MemberId, String> {
     plan.members.iter().map(|member| (member.member, member.rendered.container_hash())).collect()
 }
 
-/// Takes the database back, while its host answers with all that it knows.
+/// Adopts the database, responding to the leader's request for the host's bundle.
 async fn adopt(cluster: &Cluster, session: &Session, known: &HostBundle) {
     let file = known.encode();
     let answer = async {
@@ -330,7 +329,7 @@ async fn a_service_that_is_newer_than_the_snapshot_is_taken_back_as_it_runs() {
             if found { Ok(()) } else { Err(notices) }
         })
         .await;
-        // Longer than between two looks at who keeps which state.
+        // Longer than the interval at which the leader sends recovery copies.
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(session.heard().kept, None, "the last description of the database would be lost");
 

@@ -1,4 +1,4 @@
-//! Join tokens: good once, for one role, for a while.
+//! Join tokens are valid once, for one role, and until they expire.
 
 use std::time::Duration;
 
@@ -17,16 +17,16 @@ use tonic::{Code, Response, Status};
 
 /// Joiners that use one token at once.
 const JOINERS: usize = 8;
-/// Races on one platform, each of which brings it a host: it has at most 256.
+/// Races per platform. Each adds a host, and a platform can have at most 256.
 const RACES_MAX: usize = 200;
 
-/// Another token of the same form: its last digit is another one.
+/// The token with its last digit changed.
 fn forged(token: &str) -> String {
     let (rest, last) = token.split_at(token.len() - 1);
     format!("{rest}{}", if last == "0" { "1" } else { "0" })
 }
 
-/// A token of another platform: the CA's digest is another one.
+/// The token with a different CA digest, as if from another platform.
 fn foreign(token: &str) -> String {
     let parts: Vec<&str> = token.split('.').collect();
     format!("{}.{}.{}.{}", parts[0], parts[1], forged(parts[2]), parts[3])
@@ -45,14 +45,14 @@ async fn tokens_that_are_not_good_are_refused_and_noted() {
         assert_eq!(unknown.code(), Code::PermissionDenied);
         assert!(unknown.message().contains("is not known"), "{unknown}");
 
-        // A host's token turned into a coordinator's is none.
+        // A host token cannot be edited into a coordinator token.
         let leader = cluster.nodes[cluster.leader().await].address;
         let turned = good.replacen(".h.", ".c.", 1);
         let turned = ask_to_join(leader, &turned, &key(), "h1", &clock).await.expect_err("another role");
         assert_eq!(turned.code(), Code::PermissionDenied);
         assert!(turned.message().contains("is not known"), "{turned}");
 
-        // The connection of a good token, used for one with another CA: the server refuses.
+        // The server rejects a token for another CA, even if the client skips its own check.
         let other = send_join(anonymous(at, &good, &clock), &foreign(&good), &key(), "h1").await;
         assert_eq!(other.expect_err("another platform's").code(), Code::PermissionDenied);
 
@@ -62,7 +62,7 @@ async fn tokens_that_are_not_good_are_refused_and_noted() {
         let reused = ask_to_join(at, &good, &key(), "h2", &clock).await.expect_err("reused");
         assert!(reused.message().contains("was used already"), "{reused}");
 
-        // A good token gives nobody the place of a host that is there.
+        // A valid token cannot take over an existing host's name.
         let second = operator.token("host", 0).await.expect("a token");
         let usurper = ask_to_join(at, &second, &key(), "h1", &clock).await.expect_err("the name is taken");
         assert!(usurper.message().contains("h1"), "{usurper}");
@@ -76,7 +76,7 @@ async fn tokens_that_are_not_good_are_refused_and_noted() {
         let view = operator.status().await.expect("a read");
         assert_eq!(view.hosts.len(), 1, "{:?}", view.hosts);
 
-        // The operator sees the attempts with the CLI; refusals before the log are written at a bounded pace.
+        // The attempts appear in the audit log, but with a delay, because refusals are rate-limited.
         until("the audit log names them all", async || {
             let seen = cluster.cli(&cluster.context, &["-o", "json", "audit", "--tail", "200"]).await;
             let wanted = ["is not known", "another platform", "was used already", "has expired"];
@@ -113,7 +113,8 @@ async fn a_coordinator_refuses_to_join_by_a_wrong_token() {
     .await;
 }
 
-/// Joins until there is a yes or a no. Without a leader there is neither, and whoever is anonymous is cut off after a minute.
+/// Retries a join until it is accepted or rejected. Elections and the one-minute limit on anonymous connections cause
+/// transient errors.
 async fn answer(channel: &Channel, request: &JoinRequest) -> Result<JoinReply, Status> {
     let neither = |code: Code| matches!(code, Code::Unavailable | Code::Cancelled | Code::Unknown);
     until("a yes or a no", async || {
@@ -125,7 +126,7 @@ async fn answer(channel: &Channel, request: &JoinRequest) -> Result<JoinReply, S
     .await
 }
 
-/// One token after the other, each used by new hosts at all coordinators at once.
+/// In each race, several new hosts present one token to all coordinators concurrently.
 async fn race(races: usize) {
     let cluster = Cluster::three().await;
     let operator = cluster.operator(cluster.leader().await);
@@ -134,7 +135,7 @@ async fn race(races: usize) {
     let channels: Vec<Channel> = (0..JOINERS).map(connect).collect();
     for race in 0..races {
         let token = until("a token", async || operator.token("host", 0).await).await;
-        // Keys and signatures are made before, so that nothing but the calls lies between the joiners.
+        // Prepare the CSRs first, so that the requests start as close together as possible.
         let request = |joiner: usize| {
             let key = NodeKey::generate().expect("a key");
             join_request(&token, &key, &format!("h{race}-{joiner}"))
@@ -150,7 +151,7 @@ async fn race(races: usize) {
     assert_eq!(cluster.status(0).await.hosts.len(), races);
 }
 
-/// `MUSTER_TOKEN_RACES` races (50).
+/// Runs `MUSTER_TOKEN_RACES` races (default 50).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_many_joiners_with_one_token_exactly_one_gets_in() {
     let wanted = std::env::var("MUSTER_TOKEN_RACES").ok().and_then(|text| text.parse::<usize>().ok());
