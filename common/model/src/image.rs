@@ -24,7 +24,7 @@ pub const DEPLOY_REGISTRY: &str = "deploy.invalid";
 pub const IMAGE_MAX: u64 = 16 << 30;
 /// The chunk size of an archive transfer, in bytes.
 pub const IMAGE_PART: usize = 256 * 1024;
-/// The maximum number of image names, and of image IDs, in one archive.
+/// The maximum number of image names in one archive. It may have twice as many image IDs.
 pub const IMAGE_NAMES_MAX: usize = 32;
 
 /// The maximum number of arguments of one build.

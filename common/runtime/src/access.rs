@@ -1,5 +1,5 @@
-//! Who may call what: one table, default deny, in front of every service. What an identity may do *within* a method
-//! (an agent only for its own host) is the method's business.
+//! Authorization of RPCs by one default-deny table. Each method makes any finer checks itself, such as restricting an agent
+//! to its own host.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +26,7 @@ enum Who {
     Roles(&'static [Role]),
 }
 
-/// Whether an expired certificate counts.
+/// Whether an expired certificate is accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Expired {
     Refused,
@@ -42,7 +42,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Everybody, with or without certificate; only a revoked one is refused. For `Hello` and `Join`.
+    /// Allows any caller, even an anonymous one, unless its certificate is revoked. For `Hello` and `Join`.
     #[must_use]
     pub const fn anyone() -> Self {
         Self { who: Who::Anyone, expired: Expired::Refused }
@@ -54,13 +54,13 @@ impl Rule {
         Self { who: Who::Roles(roles), expired: Expired::Refused }
     }
 
-    /// Also with an expired certificate. For `Renew`.
+    /// Also accepts an expired certificate. For `Renew`.
     #[must_use]
     pub const fn even_expired(self) -> Self {
         Self { expired: Expired::Accepted, ..self }
     }
 
-    /// Also with an expired certificate, if its key is pinned. For Raft between coordinators.
+    /// Also accepts an expired certificate if its key is pinned. For Raft between coordinators.
     #[must_use]
     pub const fn even_expired_if_pinned(self) -> Self {
         Self { expired: Expired::AcceptedIfPinned, ..self }
@@ -71,13 +71,13 @@ impl Rule {
 #[derive(Debug, Clone)]
 pub struct AccessTable(BTreeMap<&'static str, Rule>);
 
-/// Two rows say different things about one method.
+/// A method has more than one rule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("access table has two rows for {0}")]
 pub struct DuplicateRow(&'static str);
 
 impl AccessTable {
-    /// Makes a table of rows (`/package.Service/Method`, rule). What has no row may be called by nobody.
+    /// Builds a table from pairs of `/package.Service/Method` and rule. Unlisted methods are denied.
     ///
     /// # Errors
     /// A method has two rows.
@@ -97,7 +97,7 @@ impl AccessTable {
     }
 }
 
-/// Which certificates no longer count although their time is not up.
+/// The revocation status of certificates.
 pub trait Revocations: fmt::Debug + Send + Sync {
     /// Whether this serial, or the identity as a whole, was revoked. Called for every request: must be quick.
     fn is_revoked(&self, certificate: &PeerCertificate) -> bool;
@@ -106,7 +106,7 @@ pub trait Revocations: fmt::Debug + Send + Sync {
 /// Why a call was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// Nobody may call it, probably because it does not exist.
+    /// The method has no rule, probably because it does not exist.
     #[error("no such method")]
     Unknown,
     /// A certificate is needed.
@@ -121,9 +121,9 @@ pub enum Denied {
     /// The role is not among those allowed.
     #[error("{who} may not call this method; allowed roles: {}", allowed(.roles))]
     Role {
-        /// Who called.
+        /// The caller.
         who: Identity,
-        /// Who may.
+        /// The allowed roles.
         roles: &'static [Role],
     },
 }
@@ -144,26 +144,23 @@ impl Denied {
     }
 }
 
-/// The table with everything it asks.
+/// The access table and the inputs to its decisions.
 #[derive(Debug)]
 pub struct Access {
-    /// Who may call what.
     pub table: AccessTable,
-    /// What was revoked.
     pub revocations: Arc<dyn Revocations>,
     /// The coordinators' keys.
     pub pins: Arc<PinnedKeys>,
-    /// The time.
     pub clock: SharedClock,
-    /// Who is told of refusals.
+    /// Receives denied requests.
     pub audit: Arc<dyn Audit>,
 }
 
 impl Access {
-    /// Decides about one call. `Ok(None)`: anonymous, and welcome.
+    /// Authorizes one call. Returns `Ok(None)` for an allowed anonymous caller.
     ///
     /// # Errors
-    /// Why not.
+    /// The call is denied.
     pub fn decide(
         &self,
         method: &str,
@@ -184,7 +181,7 @@ impl Access {
             Expired::AcceptedIfPinned => self.pins.contains(&certificate.key),
         };
         match rule.who {
-            // An expired certificate is worth no more than none.
+            // A caller with an expired certificate is treated as anonymous.
             Who::Anyone => Ok(in_force.then(|| identity.clone())),
             Who::Roles(_) if !in_force => Err(Denied::Expired(identity.clone())),
             Who::Roles(roles) if !roles.contains(&identity.role) => {
@@ -207,7 +204,7 @@ impl Access {
                     let place = place.map_err(|_| {
                         Status::resource_exhausted("too many concurrent requests without a certificate")
                     })?;
-                    // Given back with the request, which a method drops once it has the message.
+                    // The permit is released with the request, which a method drops once it has the message.
                     request.extensions_mut().insert(Arc::new(place));
                 }
                 if let Some(identity) = identity {
@@ -230,7 +227,7 @@ impl Access {
     }
 }
 
-/// Who calls, in a method that needs an identity.
+/// The caller's authenticated identity.
 ///
 /// # Errors
 /// `UNAUTHENTICATED` if the caller is anonymous.
@@ -253,7 +250,7 @@ pub fn certificate<T>(request: &tonic::Request<T>) -> Result<&PeerCertificate, S
         .ok_or_else(|| Status::unauthenticated("a certificate of this platform is required"))
 }
 
-/// Puts the table in front of all services of a server.
+/// A Tower layer that enforces the access table for all services of a server.
 #[derive(Debug, Clone)]
 pub struct AccessLayer(Arc<Access>);
 
@@ -273,7 +270,7 @@ impl<S> Layer<S> for AccessLayer {
     }
 }
 
-/// A service behind the table.
+/// A service wrapped by [`AccessLayer`].
 #[derive(Debug, Clone)]
 pub struct Guarded<S> {
     access: Arc<Access>,

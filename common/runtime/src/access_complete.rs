@@ -42,7 +42,7 @@ pub enum Incomplete {
     /// The lists differ.
     #[error("methods without a row: [{}]; rows without a method: [{}]", missing.join(", "), superfluous.join(", "))]
     Differs {
-        /// Methods that the table forgot.
+        /// Methods without a row.
         missing: Vec<String>,
         /// Rows for methods that do not exist.
         superfluous: Vec<String>,
@@ -52,7 +52,7 @@ pub enum Incomplete {
 /// Every method path in an encoded `FileDescriptorSet`, sorted.
 ///
 /// # Errors
-/// It is not one.
+/// The bytes are not a descriptor set.
 pub fn methods(descriptor_set: &[u8]) -> Result<Vec<String>, Incomplete> {
     let set = FileSet::decode(descriptor_set).map_err(|e| Incomplete::Malformed(e.to_string()))?;
     let mut paths = Vec::new();
@@ -70,7 +70,7 @@ pub fn methods(descriptor_set: &[u8]) -> Result<Vec<String>, Incomplete> {
 /// Checks that the table has exactly the methods of the descriptor set. For a test.
 ///
 /// # Errors
-/// Which ones are missing or superfluous.
+/// Rows are missing or superfluous.
 pub fn assert_complete(table: &AccessTable, descriptor_set: &[u8]) -> Result<(), Incomplete> {
     let methods = methods(descriptor_set)?;
     let missing: Vec<_> =

@@ -1,18 +1,18 @@
-//! What happened to those who were refused, told to whoever keeps the audit log. It decides nothing.
+//! Reports rejected connections and calls to the audit log.
 
 use std::fmt;
 use std::net::SocketAddr;
 
 use crate::identity::Identity;
 
-/// Somebody was refused.
+/// A rejected connection or call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// Where they came from.
+    /// The client's address.
     pub address: SocketAddr,
-    /// Who they proved to be, if they proved anything.
+    /// The client's identity, if it authenticated.
     pub identity: Option<Identity>,
-    /// Which method they called (`/package.Service/Method`); none if it ended at the handshake.
+    /// The method, as `/package.Service/Method`; `None` if the handshake failed.
     pub method: Option<String>,
     /// Why.
     pub reason: String,
@@ -31,10 +31,10 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Keeps the audit log, or passes on to who does. Called on the connection's task: must not block.
-/// Outsiders can cause any number of calls: an implementation that stores them bounds their rate.
+/// A sink for rejections. It is called on the connection's task and must not block. Unauthenticated clients can cause any
+/// number of calls, so an implementation that stores them must limit their rate.
 pub trait Audit: fmt::Debug + Send + Sync {
-    /// Takes note.
+    /// Records a rejection.
     fn refused(&self, refusal: &Refusal);
 }
 

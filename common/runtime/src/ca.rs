@@ -1,4 +1,4 @@
-//! The platform's own certificate authority: what it signs, for whom, for how long. It asks nobody who may join.
+//! The platform's certificate authority. It issues certificates; its callers authorize the requests.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ use crate::keys::{CaDigest, KeyDigest, KeyError, NodeKey, Sha256Hex};
 use crate::secret::Secret;
 use crate::state_dir::{self, StateError};
 
-/// Life of a leaf certificate unless configured otherwise.
+/// The default lifetime of a leaf certificate.
 pub const LEAF_LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
 const CA_LIFE: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
 /// Largest signing request in bytes; ours have about 500.
@@ -29,7 +29,7 @@ pub const SERIAL_LEN: usize = 16;
 const CERT_FILE: &str = "ca.pem";
 const KEY_FILE: &str = "ca.key";
 
-/// Why nothing was signed.
+/// Why the CA could not be loaded or could not sign.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
     /// The request is malformed, or its signature is wrong: the sender does not hold the key.
@@ -47,31 +47,30 @@ pub enum CaError {
     /// Signing failed.
     #[error("signing failed: {0}")]
     Signing(#[from] rcgen::Error),
-    /// Beyond what a certificate can say.
+    /// The validity period is out of range.
     #[error("time out of range")]
     Time,
 }
 
-/// A certificate just signed.
+/// A newly issued certificate.
 #[derive(Debug, Clone)]
 pub struct Issued {
-    /// To be given to its owner.
     pub pem: String,
-    /// What it says; its serial belongs into the replicated state.
+    /// Its parsed fields. The caller must record the serial in the replicated state.
     pub certificate: PeerCertificate,
 }
 
-/// What a service shows to its clients: a private key and its certificate.
+/// A service's TLS server certificate and private key.
 pub struct ServiceCertificate {
     /// The key as PKCS#8 PEM and, after it, the certificate as PEM.
     pub pem: Secret<String>,
-    /// When to make the next one, unix milliseconds.
+    /// When renewal is due, in Unix milliseconds.
     pub renew: u64,
-    /// Until when it is good, unix milliseconds.
+    /// When it expires, in Unix milliseconds.
     pub expires: u64,
 }
 
-/// The CA: its certificate is public, its key is the platform's crown jewel.
+/// A CA certificate and its private key, which can issue any identity on the platform.
 pub struct Ca {
     pem: String,
     digest: CaDigest,
@@ -79,7 +78,7 @@ pub struct Ca {
 }
 
 impl Ca {
-    /// Makes a CA that signs itself, valid for ten years.
+    /// Creates a self-signed CA that is valid for ten years.
     ///
     /// # Errors
     /// The system has no randomness.
@@ -90,8 +89,8 @@ impl Ca {
         Self::new(pem, pair)
     }
 
-    /// A certificate by which this CA vouches for the key of the one that follows it: who trusts this one only believes what
-    /// that one signed, if shown this word too. Both have one name, so that it adds no level (RFC 5280, self-issued).
+    /// Cross-signs the key of the next CA, so that a peer that trusts only this CA accepts the next one's certificates. Both
+    /// CAs have the same name, so the cross-certificate does not count towards the path length (RFC 5280, self-issued).
     ///
     /// # Errors
     /// Signing failed.
@@ -101,7 +100,7 @@ impl Ca {
         Ok(params.signed_by(next.issuer.key(), &self.issuer)?.pem())
     }
 
-    /// Puts a CA together from its two parts.
+    /// Loads a CA from its certificate and key.
     ///
     /// # Errors
     /// One of them is malformed, or they do not belong together.
@@ -141,7 +140,7 @@ impl Ca {
         Self::new(pem, key.into_pair())
     }
 
-    /// The certificate, for everybody.
+    /// The CA's public certificate.
     #[must_use]
     pub fn pem(&self) -> &str {
         &self.pem
@@ -153,7 +152,7 @@ impl Ca {
         Secret::new(self.issuer.key().serialize_pem())
     }
 
-    /// What join tokens pin.
+    /// The certificate's digest, which join tokens pin.
     #[must_use]
     pub const fn digest(&self) -> &CaDigest {
         &self.digest
@@ -173,8 +172,8 @@ impl Ca {
         self.issue_numbered(csr, identity, life, now_ms, random_serial()?)
     }
 
-    /// The same with a serial of the caller's: who signs the same again, as of the same time, gets a certificate that
-    /// says the same. `serial` must be as good as random, and be used for one certificate only.
+    /// Like [`Self::issue`] with a given serial, so that a retry with the same arguments yields the same certificate fields.
+    /// `serial` must be unpredictable, and unique to one certificate.
     ///
     /// # Errors
     /// As [`Self::issue`].
@@ -209,11 +208,11 @@ impl Ca {
 }
 
 impl Ca {
-    /// Makes a key, and signs a certificate by which clients recognise a service under these names and addresses. It is no
-    /// identity on the platform: it names nobody's role, and serves servers only.
+    /// Generates a key and a TLS server certificate for a service's names and addresses. The certificate has no role, so it
+    /// is not an identity on the platform.
     ///
     /// # Errors
-    /// One of the names is none, or the system has no randomness.
+    /// A name is invalid, or the random number generator fails.
     pub fn issue_service(
         &self,
         service: &Name,
@@ -246,7 +245,7 @@ impl Ca {
     }
 }
 
-/// Digest of the key that a signing request (PEM) is for. Proves nothing: the signature is checked when it is issued.
+/// The digest of the key in a signing request (PEM). It does not authenticate the sender.
 ///
 /// # Errors
 /// The request is malformed or too long.
@@ -276,7 +275,7 @@ fn ca_params(platform: &Name, now_ms: u64) -> Result<CertificateParams, CaError>
     Ok(params)
 }
 
-/// Only coordinators listen.
+/// The extended key usages of a role. Only coordinators act as TLS servers.
 fn usages(role: Role) -> Vec<ExtendedKeyUsagePurpose> {
     match role {
         Role::Coordinator => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
@@ -300,7 +299,7 @@ fn random_serial() -> Result<[u8; SERIAL_LEN], CaError> {
     Ok(bytes)
 }
 
-/// Positive and without leading zero, so that its text is the same however it is read.
+/// Makes a serial positive and free of leading zeros, so that all parsers print it alike.
 fn positive(mut bytes: [u8; SERIAL_LEN]) -> SerialNumber {
     bytes[0] = (bytes[0] & 0x7f) | 0x40;
     SerialNumber::from_slice(&bytes)
@@ -353,7 +352,7 @@ mod tests {
         assert!(san.general_names.contains(&GeneralName::DNSName("orders-1")));
         let usage = cert.extended_key_usage().unwrap().unwrap().value;
         assert!(usage.server_auth && !usage.client_auth && !cert.is_ca());
-        // Nobody of the platform takes it for one of its own.
+        // It does not parse as a platform identity.
         assert!(PeerCertificate::from_pem(made.pem.expose()).is_err());
         assert!(ca.issue_service(&name("orders"), &["ö".to_owned()].into(), LEAF_LIFE, NOW).is_err());
     }

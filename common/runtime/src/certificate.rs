@@ -1,4 +1,4 @@
-//! What a certificate says, read once. It does not decide whether to believe it: `tls` does.
+//! Parses certificates. Verification is in `tls`.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificat
 use crate::identity::{Identity, IdentityError};
 use crate::keys::{CaDigest, KeyDigest, Sha256Hex};
 
-/// How far in the past a certificate starts, for hosts whose clock is late.
+/// How far certificates are backdated, to tolerate clock skew.
 pub const BACKDATED: Duration = Duration::from_secs(3600);
 /// Largest certificate in bytes; ours have about 600.
 const DER_MAX: usize = 8 * 1024;
@@ -20,7 +20,7 @@ pub enum CertificateError {
     /// Not a certificate.
     #[error("not an X.509 certificate: {0}")]
     Malformed(String),
-    /// It does not say who it is for.
+    /// It has no valid identity.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// It has no extended key usage, so it could be used for anything.
@@ -43,18 +43,18 @@ pub struct PeerCertificate {
     pub not_after: u64,
     /// Its extended key usage.
     pub usage: Usage,
-    /// Which CA key says that it signed it, hex; empty = it does not say. For finding that CA, proves nothing.
+    /// The authority key identifier in hex, or empty. It helps to find the issuing CA, and proves nothing.
     pub issuer: String,
 }
 
-/// One CA as others know it.
+/// The parsed fields of a CA certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CaFacts {
     /// SHA-256 of its certificate: what join tokens pin.
     pub digest: CaDigest,
-    /// What certificates that it signed say of their issuer, hex.
+    /// The subject key identifier in hex, which matches [`PeerCertificate::issuer`].
     pub key: String,
-    /// From when on it counts, unix seconds.
+    /// First second of validity, unix seconds.
     pub not_before: u64,
     /// Last second of validity, unix seconds.
     pub not_after: u64,
@@ -98,9 +98,7 @@ impl CaFacts {
 /// Which side of a connection a certificate is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
-    /// The listening side.
     pub server: bool,
-    /// The dialling side.
     pub client: bool,
 }
 
@@ -139,13 +137,13 @@ impl PeerCertificate {
         Self::from_der(&der_from_pem(pem)?)
     }
 
-    /// Whether it has run out at `now_ms` (unix milliseconds).
+    /// Whether it has expired at `now_ms`, in Unix milliseconds.
     #[must_use]
     pub const fn expired(&self, now_ms: u64) -> bool {
         now_ms / 1000 > self.not_after
     }
 
-    /// When to renew it, unix milliseconds: after a third of the life that was left when it was issued.
+    /// When renewal is due, in Unix milliseconds: after a third of its lifetime, not counting the backdating.
     #[must_use]
     pub fn renew_at_ms(&self) -> u64 {
         let issued = self.not_before + BACKDATED.as_secs();
@@ -153,13 +151,13 @@ impl PeerCertificate {
     }
 }
 
-/// Takes all certificates out of a PEM text.
+/// Decodes all certificates of a PEM text.
 pub(crate) fn ders_from_pem(pem: &str) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     all.map_err(|e| CertificateError::Malformed(e.to_string()))
 }
 
-/// Takes the first certificate out of a PEM text.
+/// Decodes the first certificate of a PEM text.
 pub(crate) fn der_from_pem(pem: &str) -> Result<CertificateDer<'static>, CertificateError> {
     CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|e| CertificateError::Malformed(e.to_string()))
 }

@@ -1,4 +1,4 @@
-//! The one seam for time. Nothing else in the workspace reads the machine's clock.
+//! The clock abstraction, which lets tests and the simulator control time.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ pub trait Clock: fmt::Debug + Send + Sync {
     /// Wall time in milliseconds since 1970-01-01 UTC. May jump in both directions.
     fn now_ms(&self) -> u64;
 
-    /// Time since an arbitrary fixed point. Never goes back, but stands still while the machine is paused.
+    /// Time since an arbitrary fixed point. It never decreases, but does not advance while the machine is suspended.
     fn monotonic(&self) -> Duration;
 }
 
@@ -51,7 +51,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that a test moves by hand.
+/// A clock that a test advances explicitly.
 #[derive(Debug)]
 pub struct ManualClock {
     wall_ms: AtomicU64,
@@ -65,14 +65,14 @@ impl ManualClock {
         Self { wall_ms: AtomicU64::new(wall_ms), monotonic_ms: AtomicU64::new(0) }
     }
 
-    /// Lets time pass: both clocks move on.
+    /// Advances both wall time and monotonic time.
     pub fn advance(&self, span: Duration) {
         let ms = Millis::from(span).0;
         self.wall_ms.fetch_add(ms, Ordering::SeqCst);
         self.monotonic_ms.fetch_add(ms, Ordering::SeqCst);
     }
 
-    /// Somebody sets the wall clock: only wall time jumps.
+    /// Sets the wall time without changing the monotonic time.
     pub fn set_wall_ms(&self, wall_ms: u64) {
         self.wall_ms.store(wall_ms, Ordering::SeqCst);
     }

@@ -1,5 +1,5 @@
-//! A process' static configuration: one TOML file, overridden by the environment, all mistakes told at once.
-//! It knows no key: the binaries say which there are.
+//! Static configuration from one TOML file, with overrides from the environment. Each binary defines its own keys. All
+//! errors are reported together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +13,7 @@ use crate::state_dir::{self, StateError};
 /// Exit code for wrong usage or configuration.
 pub const EXIT_USAGE: u8 = 64;
 
-/// All that is wrong with a configuration.
+/// All errors in a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigError {
     problems: Vec<String>,
@@ -44,7 +44,7 @@ impl Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// A configuration being read. Ask for each key once, then [`Self::finish`].
+/// A configuration reader. Read each key once, then call [`Self::finish`].
 #[derive(Debug)]
 pub struct Config {
     file: String,
@@ -99,7 +99,7 @@ impl Config {
         Ok(config)
     }
 
-    /// A key that must be there.
+    /// Reads a required key.
     pub fn required<T: FromStr<Err: Display>>(&mut self, key: &str) -> Option<T> {
         let found = self.single(key);
         if found.is_none() {
@@ -112,7 +112,7 @@ impl Config {
         found.and_then(|text| self.convert(key, &text))
     }
 
-    /// A key that has a default.
+    /// Reads a key that has a default.
     pub fn or<T: FromStr<Err: Display>>(&mut self, key: &str, default: T) -> Option<T> {
         match self.single(key) {
             Some(text) => self.convert(key, &text),
@@ -128,7 +128,7 @@ impl Config {
         (good.len() == found).then_some(good)
     }
 
-    /// Ends the reading: `build` puts the answers together (with `?`, as each is an `Option`).
+    /// Returns the configuration that `build` assembles from the values read, each of which is an `Option`.
     ///
     /// # Errors
     /// Every problem found, unknown keys included.

@@ -1,4 +1,4 @@
-//! An operator's context file: where the coordinators of one platform are, and who the operator is to them.
+//! An operator's context file: the endpoints of one platform's coordinators, and the operator's credentials.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,14 +29,14 @@ pub enum ContextError {
     Trust(#[from] TrustError),
 }
 
-/// What an operator needs to talk to a platform. Holds a private key: the file is for its owner alone.
+/// An operator's connection settings. They include a private key, so only the file's owner may read it.
 #[derive(Clone)]
 pub struct Context {
     /// The platform's name.
     pub platform: Name,
     /// Addresses of coordinators, all tried.
     pub endpoints: Vec<String>,
-    /// SHA-256 of coordinators' public keys, hex: an expired certificate of theirs is forgiven.
+    /// The digests of the coordinators' public keys. Their certificates are accepted even after expiry.
     pub pins: Vec<KeyDigest>,
     /// The platform's CA.
     pub ca_pem: String,
@@ -88,7 +88,7 @@ impl Context {
         })
     }
 
-    /// Writes the file, for its owner alone.
+    /// Writes the file with mode 0600.
     ///
     /// # Errors
     /// It cannot be written.
@@ -106,7 +106,7 @@ impl Context {
         Ok(write_atomic(path, Secret::new(text).expose(), PRIVATE)?)
     }
 
-    /// TLS as this operator.
+    /// The TLS configuration that authenticates as this operator.
     ///
     /// # Errors
     /// Key, certificate or CA cannot be used.

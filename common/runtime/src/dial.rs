@@ -1,5 +1,5 @@
-//! The dialling side: a channel over any of several endpoints. It connects when needed and again when broken; which
-//! endpoint is the leader is for its user to find out.
+//! Client channels to the coordinators. A channel connects lazily to any of several endpoints, and reconnects after a
+//! failure. The caller finds the leader.
 
 use std::io;
 use std::sync::Arc;
@@ -20,33 +20,32 @@ use crate::net;
 use crate::rpc;
 use crate::tls::UnknownCa;
 
-/// Longest handshake when there may be other endpoints to try.
+/// The handshake timeout, which is short because there may be other endpoints to try.
 const HANDSHAKE: Duration = Duration::from_secs(3);
 
-/// After so long a connection is tried once more beside the first try, and after the same time once again.
+/// The delay between concurrent connection attempts to one address.
 const BESIDE: Duration = Duration::from_millis(500);
 
-/// Addresses that are remembered beside a new one.
+/// The number of known addresses that are kept when a new one is added.
 const ENDPOINTS_MAX: usize = 16;
 
-/// Where coordinators listen (`host:port`), the one to try first at the front. Shared; may change at any time.
+/// The coordinators' addresses (`host:port`) in the order to try them. The list is shared and may change at any time.
 #[derive(Debug)]
 pub struct Endpoints(ArcSwap<Vec<String>>);
 
 impl Endpoints {
-    /// These, in this order.
     #[must_use]
     pub fn new(addresses: impl IntoIterator<Item = impl Into<String>>) -> Arc<Self> {
         Arc::new(Self(ArcSwap::from_pointee(addresses.into_iter().map(Into::into).collect())))
     }
 
-    /// These instead, from the next connection on.
+    /// Replaces the list for future connections.
     pub fn replace(&self, addresses: impl IntoIterator<Item = impl Into<String>>) {
         self.0.store(Arc::new(addresses.into_iter().map(Into::into).collect()));
     }
 
-    /// Tries this address first, also if it is new: a coordinator that proved who it is said that it leads. Whoever was away
-    /// while coordinators were exchanged would never find the leader otherwise.
+    /// Puts an address first because an authenticated coordinator named it as the leader. An unknown address is added:
+    /// otherwise a client that was offline while coordinators were replaced would never find the leader.
     pub fn try_first(&self, address: &str) {
         let others = self.list();
         let others = others.iter().filter(|known| *known != address).take(ENDPOINTS_MAX);
@@ -71,7 +70,7 @@ impl Endpoints {
     }
 }
 
-/// No endpoint could be reached; says why for each.
+/// No endpoint could be reached. Contains the error of each.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("no coordinator is reachable: {}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
 pub struct Unreachable(Vec<Attempt>);
@@ -108,7 +107,7 @@ impl Attempt {
 
 /// A channel that connects to the first endpoint that answers, when first used and whenever the connection broke.
 ///
-/// It puts no deadline on calls (sessions last): use `rpc::within`.
+/// Calls have no deadline, because sessions are long-lived. Use `rpc::within` to set one.
 #[must_use]
 pub fn channel(endpoints: Arc<Endpoints>, tls: Arc<ClientConfig>) -> Channel {
     settings().connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
@@ -117,10 +116,10 @@ pub fn channel(endpoints: Arc<Endpoints>, tls: Arc<ClientConfig>) -> Channel {
     }))
 }
 
-/// A connected channel to one coordinator: nobody but the holder of this key will do, now and when it reconnects.
+/// Connects to one coordinator. Every connection, including reconnections, must present this key.
 ///
 /// # Errors
-/// It cannot be reached, or another one answers at its address.
+/// The address is unreachable, or the server has another key.
 pub async fn connect_to(
     address: &str,
     key: &KeyDigest,
@@ -160,10 +159,10 @@ fn settings() -> Endpoint {
         .http2_max_header_list_size(rpc::HEADERS_MAX)
 }
 
-/// Connects once and hangs up, to learn whether anybody is there and who.
+/// Connects once, and returns the certificate of the coordinator that responded.
 ///
 /// # Errors
-/// Nobody is, with the reason for each endpoint.
+/// No endpoint is reachable.
 pub async fn probe(endpoints: &Endpoints, tls: &Arc<ClientConfig>) -> Result<PeerCertificate, Unreachable> {
     connect_any(endpoints, tls).await.map(|(_, certificate)| certificate)
 }
@@ -190,8 +189,8 @@ pub async fn connect_any(
     Err(Unreachable(reasons))
 }
 
-/// The first of three tries that ends. Where packets are lost a single one may wait for seconds, because the kernel takes longer
-/// for each repetition, and a host would be called down before its agent is connected again.
+/// Races three staggered connection attempts. Under packet loss, the kernel's retransmission backoff can stall a single
+/// attempt for seconds, and the host would be declared down before its agent reconnects.
 async fn connect(
     address: &str,
     tls: &Arc<ClientConfig>,

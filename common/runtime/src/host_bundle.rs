@@ -1,5 +1,5 @@
-//! The file that `muster-agent bundle` writes and `muster-coordinator rebuild` reads: what one host knows of its platform.
-//! It holds the host's secrets in the clear. One line that says what it is, then JSON.
+//! The host bundle, which `muster-agent bundle` writes and `muster-coordinator rebuild` reads: a header line, then JSON. It
+//! contains the host's secrets in plain text.
 
 use std::collections::BTreeMap;
 
@@ -21,26 +21,26 @@ struct Head {
     sha256: String,
 }
 
-/// What an agent keeps for the day on which all coordinators are lost; newer ones replace it.
+/// The recovery copy of the state, which an agent stores in case all coordinators are lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
     /// The control plane's incarnation when it was made.
     pub incarnation: u64,
-    /// The entry of its log that it is as of.
+    /// The Raft log index that the copy reflects.
     pub index: u64,
-    /// The coordinator's own text, which agents do not read.
+    /// The content, which is opaque to agents.
     pub body: String,
 }
 
 impl Kept {
-    /// The newer one has the greater age.
+    /// A sort key that is greater for a newer copy.
     #[must_use]
     pub const fn age(&self) -> (u64, u64) {
         (self.incarnation, self.index)
     }
 }
 
-/// What one host knows. Not printable: there are secrets in it.
+/// One host's knowledge of its platform. It has no `Debug`, because it contains secrets.
 #[derive(Serialize, Deserialize)]
 pub struct HostBundle {
     /// The host.
@@ -53,33 +53,33 @@ pub struct HostBundle {
     pub platform: Name,
     /// The CA that it trusted, PEM.
     pub ca_pem: String,
-    /// What it kept of the state.
+    /// Its recovery copy of the state.
     pub kept: Option<Kept>,
-    /// The plan that it acts on.
+    /// Its current plan.
     pub plan: Option<HostPlan>,
     /// Values of the secrets that its members need, base64.
     pub secrets: BTreeMap<String, String>,
 }
 
-/// Why a file is no bundle.
+/// Why a file is not a valid bundle.
 #[derive(Debug, thiserror::Error)]
 pub enum BundleError {
-    /// It does not begin like one.
+    /// It has no bundle header.
     #[error("not a file created by `muster-agent bundle`")]
     Other,
     /// Written by a newer version.
     #[error("the bundle has format {0}, but this version reads formats up to {FORMAT}: use a newer version")]
     Newer(u32),
-    /// Cut off or changed.
+    /// The checksum does not match.
     #[error("the bundle is corrupt: create it again")]
     Damaged,
-    /// Not what this version knows.
+    /// The body cannot be parsed.
     #[error("cannot decode the bundle: {0}")]
     Unreadable(#[from] serde_json::Error),
 }
 
 impl HostBundle {
-    /// The whole file.
+    /// Serializes the header and the body.
     ///
     /// # Panics
     /// Never: plain data always has a JSON form.
@@ -88,7 +88,7 @@ impl HostBundle {
         let body = Secret::new(serde_json::to_vec(self).expect("plain data always has a JSON form"));
         let head = Head { muster_bundle: FORMAT, sha256: hex::encode(Sha256::digest(body.expose())) };
         let mut file = serde_json::to_vec(&head).expect("plain data always has a JSON form");
-        // At its final size: a vector that grows leaves copies behind.
+        // Reserve the final size: reallocation would leave copies of the secrets in memory.
         file.reserve_exact(body.expose().len() + 1);
         file.push(b'\n');
         file.extend_from_slice(body.expose());
@@ -98,7 +98,7 @@ impl HostBundle {
     /// Checks and reads a file.
     ///
     /// # Errors
-    /// It is none, of a newer format, or damaged.
+    /// It is not a bundle, has a newer format, or is damaged.
     pub fn decode(file: &[u8]) -> Result<Self, BundleError> {
         let end = file.iter().take(4096).position(|byte| *byte == b'\n').ok_or(BundleError::Other)?;
         let head: Head = serde_json::from_slice(&file[..end]).map_err(|_| BundleError::Other)?;

@@ -1,4 +1,4 @@
-//! Who somebody is: exactly one URI in a certificate says it, and it is compared as a whole, never by prefix.
+//! Identities. A certificate carries exactly one identity URI, which is compared in full, never by prefix.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 const SCHEME: &str = "muster://";
 
-/// What somebody may be. What each may do is the access table's business.
+/// The role of an identity. The access table defines each role's permissions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -20,14 +20,13 @@ pub enum Role {
     Admin,
     /// A person who may run services, but not change hosts or grants.
     Operator,
-    /// A person who may look.
+    /// A person with read-only access.
     Viewer,
     /// A CI system that may deploy the apps of its grant.
     Deployer,
 }
 
 impl Role {
-    /// All roles, for tests of every cell.
     pub const ALL: [Self; 6] =
         [Self::Coordinator, Self::Agent, Self::Admin, Self::Operator, Self::Viewer, Self::Deployer];
 
@@ -37,7 +36,7 @@ impl Role {
         !matches!(self, Self::Coordinator | Self::Agent)
     }
 
-    /// The word in the URI.
+    /// The role's name in the identity URI.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -68,16 +67,16 @@ impl FromStr for Role {
     }
 }
 
-/// Why a certificate says nothing about who its owner is.
+/// Why a certificate has no valid identity.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// No URI of ours.
+    /// It has no identity URI.
     #[error("certificate contains no identity (muster://platform/role/id)")]
     Missing,
-    /// More than one name: it could be read either way, so it is neither.
+    /// It has several subject alternative names, which is ambiguous.
     #[error("certificate has {0} alternative names instead of exactly one")]
     NotOne(usize),
-    /// The URI is not of our form.
+    /// The URI is not `muster://platform/role/id`.
     #[error("`{0}` is not of the form muster://platform/role/id")]
     Form(String),
     /// The role does not exist.
@@ -88,16 +87,15 @@ pub enum IdentityError {
     Name(#[from] muster_model::ids::NameError),
 }
 
-/// Somebody who proved who they are.
+/// An authenticated identity.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Identity {
-    /// The platform whose CA says so.
+    /// The platform whose CA issued it.
     pub platform: Name,
-    /// What they are.
     pub role: Role,
-    /// Who they are: for a host its `HostId`, for a coordinator its node id, for a person their name.
+    /// A host's `HostId`, a coordinator's node ID, or an operator's name.
     pub id: Name,
-    /// What people call them. For messages only: never decides anything.
+    /// The display name. It is never used for authorization.
     pub name: Name,
 }
 

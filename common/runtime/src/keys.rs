@@ -1,4 +1,4 @@
-//! A process' own key pair: made here, kept here, never sent anywhere. Others know its digest.
+//! A node's key pair, which is generated and stored locally. Peers identify it by the digest of its public key.
 
 use std::fmt;
 use std::path::Path;
@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 use crate::secret::Secret;
 use crate::state_dir::{self, PRIVATE, StateError};
 
-/// SHA-256 of something, as 64 lower-case hex digits.
+/// A SHA-256 digest, as 64 lower-case hex digits.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Sha256Hex(String);
@@ -139,7 +139,7 @@ impl NodeKey {
         Ok(state_dir::write_atomic(path, self.pem().expose().as_bytes(), PRIVATE)?)
     }
 
-    /// Reads the key, or makes and stores one if there is none: a process keeps its key for life.
+    /// Loads the key, or generates and stores one if there is none. A node keeps its key permanently.
     ///
     /// # Errors
     /// As [`Self::load`] and [`Self::store`]; an existing but unusable key is never replaced.
@@ -160,7 +160,7 @@ impl NodeKey {
         Secret::new(self.0.serialize_pem())
     }
 
-    /// Digest of the public half.
+    /// The digest of the public key.
     #[must_use]
     pub fn digest(&self) -> KeyDigest {
         Sha256Hex::of(&self.0.subject_public_key_info())

@@ -1,4 +1,4 @@
-//! The one seam for sockets: nothing else listens or connects, so that a simulated network can take its place.
+//! The socket abstraction, which lets the simulator replace the network.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -25,7 +25,7 @@ impl Listener {
     /// Listens on `address`; port 0 takes a free one.
     ///
     /// # Errors
-    /// The address is taken, not ours, or needs a privilege; the message names it.
+    /// The address is in use, not local, or privileged. The message names it.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
         if let Some(world) = simulated::world() {
             return world.bind(address).await.map(|listener| Self(Either::Right(listener)));
@@ -36,7 +36,7 @@ impl Listener {
         }
     }
 
-    /// The address really listened on.
+    /// The bound address.
     ///
     /// # Errors
     /// The socket is broken.
@@ -47,10 +47,10 @@ impl Listener {
         }
     }
 
-    /// Waits for a connection. Dropping the future loses none.
+    /// Waits for a connection. Cancel-safe.
     ///
     /// # Errors
-    /// That of `accept(2)`; most are passing, see `server`.
+    /// The error of `accept(2)`. Most are transient; see `server`.
     pub async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         let listener = match &self.0 {
             Either::Left(listener) => listener,
@@ -107,8 +107,8 @@ pub fn name_servers(read: impl Fn(&str) -> String) -> Vec<IpAddr> {
     behind.filter(|servers| !servers.is_empty()).unwrap_or(own)
 }
 
-/// Beats are small. None waits for the next one, nor twice as long after each loss: in a network that loses packets the sixth
-/// try would come after 12 s, when the host counts as down.
+/// Disables Nagle's algorithm and exponential retransmission backoff, for the sake of heartbeats. With backoff, the sixth
+/// retransmission would come after 12 s, when the host already counts as down.
 fn hurry(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     #[cfg(target_os = "linux")]

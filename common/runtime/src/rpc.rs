@@ -15,9 +15,9 @@ pub const SPEC_MAX: usize = 256 * 1024;
 pub const CONNECT: Duration = Duration::from_millis(1500);
 /// Longest TLS handshake, on both sides.
 pub const HANDSHAKE: Duration = Duration::from_secs(5);
-/// Default deadline of a call that does one thing.
+/// The default deadline of a unary call.
 pub const CALL: Duration = Duration::from_secs(10);
-/// HTTP/2 ping interval. It only clears dead connections away; *suspect* is decided from beats.
+/// The HTTP/2 ping interval. Pings only close dead connections; host liveness is based on heartbeats.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Longest wait for the answer to an HTTP/2 ping.
 pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);

@@ -1,4 +1,5 @@
-//! Secrets at rest: XChaCha20-Poly1305 under a key file that only root can read, bound to where they belong.
+//! Encryption of secrets at rest, with XChaCha20-Poly1305 and a private key file. Associated data binds each value to its
+//! name.
 
 use std::path::Path;
 
@@ -8,7 +9,7 @@ use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use crate::secret::Secret;
 use crate::state_dir::{self, PRIVATE, StateError};
 
-/// First byte of everything sealed, so that another scheme can follow one day.
+/// The version byte that starts every sealed value, so that the scheme can change.
 const VERSION: u8 = 1;
 const NONCE: usize = 24;
 
@@ -21,7 +22,7 @@ pub enum SealError {
     /// The system has no randomness.
     #[error("cannot generate random bytes: {0}")]
     Random(std::io::Error),
-    /// Too short, of another version, changed, sealed with another key or for another place.
+    /// The value is truncated, modified, of another version, or was sealed with another key or context.
     #[error(
         "cannot decrypt sealed data: it was modified, or sealed with a different key or for a different \
          name"
@@ -42,7 +43,7 @@ impl SealKey {
         Ok(Self(Secret::random().map_err(SealError::Random)?))
     }
 
-    /// Takes a key that came from elsewhere (a coordinator that joins gets the cluster's).
+    /// Wraps an existing key, such as the one that a joining coordinator receives.
     #[must_use]
     pub const fn from_secret(key: Secret<[u8; 32]>) -> Self {
         Self(key)
@@ -66,7 +67,7 @@ impl SealKey {
         Ok(Self(Secret::new(key)))
     }
 
-    /// Writes the key file, mode 0600. Never over another one: what it had sealed would be lost.
+    /// Writes the key file with mode 0600. It never overwrites a key, because the data sealed with that would be lost.
     ///
     /// # Errors
     /// There is one already, or it cannot be written.
@@ -78,7 +79,7 @@ impl SealKey {
         Ok(state_dir::write_atomic(path, text.expose().as_bytes(), PRIVATE)?)
     }
 
-    /// Seals `plain` for the place that `context` names; the same context opens it.
+    /// Encrypts `plain` with `context` as associated data. Decryption requires the same context.
     ///
     /// # Errors
     /// The system has no randomness.
@@ -91,10 +92,10 @@ impl SealKey {
         Ok([&[VERSION][..], &nonce, &sealed].concat())
     }
 
-    /// Opens what [`Self::seal`] made.
+    /// Decrypts the output of [`Self::seal`].
     ///
     /// # Errors
-    /// Anything about it is wrong; which thing is not told.
+    /// Decryption fails. The error does not reveal why.
     pub fn open(&self, sealed: &[u8], context: &[u8]) -> Result<Secret<Vec<u8>>, SealError> {
         let (nonce, body) = sealed
             .strip_prefix(&[VERSION])

@@ -6,7 +6,6 @@ use zeroize::{Zeroize, Zeroizing};
 pub struct Secret<T: Zeroize>(Zeroizing<T>);
 
 impl<T: Zeroize> Secret<T> {
-    /// Takes a secret in.
     pub fn new(value: T) -> Self {
         Self(Zeroizing::new(value))
     }

@@ -1,5 +1,5 @@
-//! What a simulation puts in the place of this machine: its network, its clock, its threads, its luck. A program that
-//! serves never has one; a test calls [`begin`] before anything else.
+//! The hooks by which a simulation replaces the network, the clock, threads and randomness. They are unset in production; a
+//! test calls [`begin`] before anything else.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinError;
 
-/// Something that the simulated world answers when it is time.
+/// A pending simulated I/O operation.
 pub type Wait<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
 /// A simulated connection.
@@ -22,7 +22,7 @@ impl<T: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> Socket for T {}
 
 /// A simulated listening socket.
 pub trait Accept: Debug + Send + Sync {
-    /// The address really listened on.
+    /// The bound address.
     ///
     /// # Errors
     /// The socket is broken.
@@ -32,7 +32,7 @@ pub trait Accept: Debug + Send + Sync {
     fn accept(&self) -> Wait<'_, (Box<dyn Socket>, SocketAddr)>;
 }
 
-/// Everything that a program asks a machine for and that would be different each time.
+/// The sources of nondeterminism that a simulation controls.
 pub trait World: Debug + Send + Sync {
     /// Wall time, milliseconds since 1970.
     fn now_ms(&self) -> u64;
@@ -40,19 +40,19 @@ pub trait World: Debug + Send + Sync {
     /// The next random number. Keys and tokens are not made from it.
     fn random(&self) -> u64;
 
-    /// How long the log's next commit takes on the disk of the host that asks.
+    /// How long the next commit of the Raft log takes on the calling host's disk.
     fn commit_time(&self) -> Duration;
 
-    /// Listens on the host that asks.
+    /// Listens on the calling host.
     fn bind(&self, address: SocketAddr) -> Wait<'_, Box<dyn Accept>>;
 
-    /// Connects the host that asks.
+    /// Connects from the calling host.
     fn connect(&self, address: SocketAddr) -> Wait<'_, Box<dyn Socket>>;
 }
 
 static WORLD: OnceLock<Box<dyn World>> = OnceLock::new();
 
-/// From now on this process is in a simulated world. False if it was in one already.
+/// Installs the simulated world for this process. Returns false if one is already installed.
 pub fn begin(world: impl World + 'static) -> bool {
     WORLD.set(Box::new(world)).is_ok()
 }
@@ -63,7 +63,7 @@ pub fn world() -> Option<&'static dyn World> {
     WORLD.get().map(|world| &**world)
 }
 
-/// Does work that blocks where it is; other tasks of this thread go elsewhere. In a simulation there is no elsewhere.
+/// Runs blocking work with `block_in_place`, or directly in a simulation, which has only one thread.
 pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     match world() {
         Some(_) => work(),
@@ -71,7 +71,7 @@ pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Does work that blocks on a thread of its own. In a simulation it is done at once: when a thread is ready is luck.
+/// Runs blocking work with `spawn_blocking`, or directly in a simulation, where thread scheduling would break determinism.
 ///
 /// # Errors
 /// The work panicked.

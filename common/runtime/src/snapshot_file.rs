@@ -1,6 +1,6 @@
-//! The file of a saved snapshot: one line that says what it is, then the state. Knows nothing of the state.
+//! The file format of a saved snapshot: a header line, followed by the state as opaque bytes.
 //!
-//! The line is JSON; its `sha256` is that of the line without it and of everything behind the line.
+//! The header is JSON. Its `sha256` covers the header, with that field empty, and the body.
 
 use muster_model::ids::Name;
 use serde::{Deserialize, Serialize};
@@ -10,10 +10,10 @@ use sha2::{Digest as _, Sha256};
 pub const FORMAT: u32 = 1;
 /// Largest state that is saved or read, in bytes.
 pub const STATE_MAX: u64 = 256 << 20;
-/// Longest first line.
+/// The maximum length of the header line, in bytes.
 const LINE_MAX: usize = 4096;
 
-/// What a snapshot says of itself.
+/// The header of a snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// Format of the file.
@@ -24,24 +24,24 @@ pub struct Head {
     pub platform: Name,
     /// How often its control plane was recovered, plus one.
     pub incarnation: u64,
-    /// Last entry of the log that is in it.
+    /// The index of the last log entry that it includes.
     pub index: u64,
     /// Term of the leader when it was made.
     pub term: u64,
-    /// When, milliseconds since 1970.
+    /// When it was taken, in Unix milliseconds.
     pub at_ms: u64,
-    /// Program that made it.
+    /// The binary that wrote it.
     pub program: String,
-    /// Bytes behind the line.
+    /// The length of the body, in bytes.
     pub length: u64,
     /// Checksum, hex.
     pub sha256: String,
 }
 
-/// Why a file is no snapshot.
+/// Why a file is not a valid snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// It does not begin like one.
+    /// It has no snapshot header.
     #[error("not a Muster snapshot")]
     Other,
     /// Written by a newer version.
@@ -49,7 +49,7 @@ pub enum SnapshotError {
         "the snapshot has format {0}, but this version reads formats up to {FORMAT}: use a newer version"
     )]
     Newer(u32),
-    /// Cut off or changed.
+    /// It is truncated or modified.
     #[error("the snapshot is corrupt: {0}; use another one")]
     Damaged(&'static str),
 }
@@ -60,7 +60,7 @@ fn digest(head: &Head, body: &[u8]) -> String {
     hex::encode(Sha256::new().chain_update(line).chain_update(body).finalize())
 }
 
-/// The whole file.
+/// Serializes a snapshot, filling in the header's format, length and checksum.
 #[must_use]
 pub fn encode(head: Head, body: &[u8]) -> Vec<u8> {
     let head = Head { muster_snapshot: FORMAT, length: body.len() as u64, ..head };
@@ -71,10 +71,10 @@ pub fn encode(head: Head, body: &[u8]) -> Vec<u8> {
     file
 }
 
-/// Checks a file; what it says and the state in it.
+/// Verifies a file, and returns its header and body.
 ///
 /// # Errors
-/// It is none, of a newer format, or damaged.
+/// It is not a snapshot, has a newer format, or is damaged.
 pub fn decode(file: &[u8]) -> Result<(Head, &[u8]), SnapshotError> {
     #[derive(Deserialize)]
     struct Format {

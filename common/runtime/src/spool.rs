@@ -1,5 +1,5 @@
-//! Archives of images on their way: files of a coordinator, and of each agent, for the time of a push. Nothing but bytes:
-//! whoever receives one checks its digest.
+//! Temporary storage for image archives during a push, on coordinators and agents. The receiver verifies each archive's
+//! digest.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -13,21 +13,21 @@ use rustix::fs::statvfs;
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 
-/// An interrupted push can go on for this long.
+/// How long an interrupted push can be resumed.
 const KEPT: Duration = Duration::from_secs(3600);
-/// Fullest that an archive or image may make a disk, in percent: the log of the control plane may be on it, and from 95 %
-/// on a host takes no new work.
+/// The disk usage in percent that an archive or image must not exceed. The disk may also hold the Raft log, and at 95 % a
+/// host takes no new work.
 const FULLEST: u64 = 90;
 const SUFFIX: &str = ".part";
 
-/// The directory.
+/// A directory of archives, named by their digests.
 #[derive(Debug, Clone)]
 pub struct Spool {
     dir: PathBuf,
 }
 
 impl Spool {
-    /// In this directory, which is made when something comes.
+    /// The directory is created on first use.
     #[must_use]
     pub fn new(dir: &Path) -> Self {
         Self { dir: dir.to_owned() }
@@ -45,25 +45,25 @@ impl Spool {
         self.dir.join(format!("{sha256}{SUFFIX}"))
     }
 
-    /// Bytes that are here.
+    /// The number of bytes stored for an archive.
     #[must_use]
     pub fn have(&self, sha256: &str) -> u64 {
         fs::metadata(self.path(sha256)).map_or(0, |meta| meta.len())
     }
 
-    /// Whether so many bytes more may come.
+    /// Checks that the disk has space for `more` bytes.
     ///
     /// # Errors
-    /// One sentence: they may not, or the disk cannot be looked at.
+    /// The space is insufficient, or cannot be determined.
     pub fn room(&self, more: u64) -> Result<(), String> {
         create_private_dir(&self.dir).map_err(|error| error.to_string())?;
         room(&self.dir, more)
     }
 
-    /// Adds a part at `offset`; how much is here then. A part that does not follow what is here changes nothing.
+    /// Appends a chunk if `offset` is the archive's current length, and returns the resulting length.
     ///
     /// # Errors
-    /// It cannot be written; what was written of it is taken away.
+    /// The write fails. A partial write is undone.
     pub fn add(&self, sha256: &str, offset: u64, data: &[u8]) -> io::Result<u64> {
         create_private_dir(&self.dir).map_err(io::Error::other)?;
         let mut options = OpenOptions::new();
@@ -80,10 +80,10 @@ impl Spool {
         Ok(have + data.len() as u64)
     }
 
-    /// The part at `offset`; empty = there is no more.
+    /// Reads the chunk at `offset`, which is empty at the end of the archive.
     ///
     /// # Errors
-    /// It is not here, or cannot be read.
+    /// The archive is missing or unreadable.
     pub fn part(&self, sha256: &str, offset: u64) -> io::Result<Vec<u8>> {
         let file = File::open(self.path(sha256))?;
         let left = file.metadata()?.len().saturating_sub(offset).min(IMAGE_PART as u64);
@@ -92,7 +92,7 @@ impl Spool {
         Ok(data)
     }
 
-    /// Whether what is here has the digest that it should have.
+    /// Whether the stored archive matches its digest.
     ///
     /// # Errors
     /// It cannot be read.
@@ -119,12 +119,12 @@ impl Spool {
         Ok((sha256, size))
     }
 
-    /// Takes an archive away; one that is not here is fine.
+    /// Deletes an archive if it exists.
     pub fn remove(&self, sha256: &str) {
         fs::remove_file(self.path(sha256)).ok();
     }
 
-    /// Takes away what nobody went on with, but for those in `keep`.
+    /// Deletes archives that have not been written to for an hour, except those in `keep`.
     pub fn sweep(&self, keep: &[String]) {
         for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -150,15 +150,15 @@ fn digest_of(path: &Path) -> io::Result<String> {
     }
 }
 
-/// A clock that was set back makes nothing old.
+/// A modification time in the future, after the clock was set back, does not count as old.
 fn is_old(changed: SystemTime) -> bool {
     changed.elapsed().is_ok_and(|age| age > KEPT)
 }
 
-/// Whether so many bytes more may come on the disk of a path.
+/// Checks that the file system of `path` has space for `more` bytes.
 ///
 /// # Errors
-/// One sentence: they may not, or the disk cannot be looked at.
+/// The space is insufficient, or cannot be determined.
 pub fn room(path: &Path, more: u64) -> Result<(), String> {
     let stat = statvfs(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let free = stat.f_bavail.saturating_mul(stat.f_frsize);
@@ -194,11 +194,11 @@ mod tests {
         let whole = vec![7_u8; IMAGE_PART + 10];
         let sha256 = digest(&whole);
         assert_eq!(spool.add(&sha256, 0, &whole[..IMAGE_PART]).unwrap(), IMAGE_PART as u64);
-        // Repeated, and one that is ahead: neither has an effect.
+        // A repeated chunk and an out-of-order chunk are both ignored.
         assert_eq!(spool.add(&sha256, 0, &whole[..IMAGE_PART]).unwrap(), IMAGE_PART as u64);
         assert_eq!(spool.add(&sha256, 999_999, b"x").unwrap(), IMAGE_PART as u64);
         assert!(!spool.is_whole(&sha256).unwrap());
-        // Another process goes on.
+        // Another process resumes the transfer.
         let spool = Spool::new(&dir);
         let have = spool.have(&sha256);
         assert_eq!(spool.add(&sha256, have, &whole[IMAGE_PART..]).unwrap(), whole.len() as u64);

@@ -1,4 +1,4 @@
-//! The one directory of state of a process: who may read it, and how a file in it is replaced without ever being torn.
+//! A process's state directory: permissions, locking and atomic file replacement.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
@@ -7,22 +7,20 @@ use std::path::{Path, PathBuf};
 
 /// Mode of a file that only its owner may read.
 pub const PRIVATE: u32 = 0o600;
-/// Largest file that is read whole, in bytes.
+/// The maximum size of a file that is read into memory, in bytes.
 const READ_MAX: u64 = 64 * 1024 * 1024;
 
 /// Why the state directory, or a file in it, cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// The system said no.
     #[error("{}: {source}", path.display())]
     Io {
         /// Which file.
         path: PathBuf,
-        /// What it said.
         #[source]
         source: io::Error,
     },
-    /// Others than its owner can read or write it.
+    /// Its group or other users have access to it.
     #[error("{} has mode {mode:o}, but only its owner may have access; run `chmod go= {}`", path.display(), path.display())]
     Exposed {
         /// Which file.
@@ -30,14 +28,14 @@ pub enum StateError {
         /// Its mode bits.
         mode: u32,
     },
-    /// Somebody else owns it.
+    /// Another user owns it.
     #[error("{} is owned by user {owner}, but this process runs as user {expected}", path.display())]
     Foreign {
         /// Which file.
         path: PathBuf,
-        /// Who owns it.
+        /// The owner's UID.
         owner: u32,
-        /// Who we are.
+        /// This process's effective UID.
         expected: u32,
     },
     /// Another process uses the directory.
@@ -46,7 +44,7 @@ pub enum StateError {
         /// Which directory.
         path: PathBuf,
     },
-    /// The file is not what it should be.
+    /// The file's content or name is invalid.
     #[error("{}: {reason}", path.display())]
     Invalid {
         /// Which file.
@@ -61,7 +59,7 @@ impl StateError {
         move |source| Self::Io { path: path.to_owned(), source }
     }
 
-    /// Says that the content of `path` is wrong.
+    /// The error for invalid content in `path`.
     pub fn invalid(path: &Path, reason: impl ToString) -> Self {
         Self::Invalid { path: path.to_owned(), reason: reason.to_string() }
     }
@@ -73,7 +71,7 @@ impl StateError {
     }
 }
 
-/// A directory that this process alone uses, as long as the value lives.
+/// A directory that is locked for this process until the value is dropped.
 #[derive(Debug)]
 pub struct StateDir {
     path: PathBuf,
@@ -81,10 +79,10 @@ pub struct StateDir {
 }
 
 impl StateDir {
-    /// Makes the directory (mode 0700) if it is missing, checks it, and locks it.
+    /// Creates the directory with mode 0700 if it is missing, checks its permissions, and locks it.
     ///
     /// # Errors
-    /// It is exposed, foreign, or in use.
+    /// It is accessible to others, owned by another user, or locked.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, StateError> {
         let path = path.into();
         create_private_dir(&path)?;
@@ -103,7 +101,6 @@ impl StateDir {
         }
     }
 
-    /// Where it is.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
@@ -116,19 +113,19 @@ impl StateDir {
     }
 }
 
-/// Makes a directory with mode 0700 if it is missing; refuses one that others can enter.
+/// Creates a directory with mode 0700 if it is missing, and checks its permissions.
 ///
 /// # Errors
-/// It is exposed or foreign, or cannot be made.
+/// It is accessible to others, is owned by another user, or cannot be created.
 pub fn create_private_dir(path: &Path) -> Result<(), StateError> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(StateError::io(path))?;
     check_private(path, &fs::metadata(path).map_err(StateError::io(path))?)
 }
 
-/// Replaces a file as a whole: after a crash there is the old content or the new, never a mixture.
+/// Replaces a file atomically: after a crash it has either the old or the new content.
 ///
 /// # Errors
-/// Any step failed; the old file is then untouched.
+/// A step failed. The old file is untouched, unless only the final sync of the directory failed.
 pub fn write_atomic(path: &Path, content: &[u8], mode: u32) -> Result<(), StateError> {
     let name = path.file_name().ok_or_else(|| StateError::invalid(path, "is not a file name"))?;
     let parent = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
@@ -144,7 +141,7 @@ pub fn write_atomic(path: &Path, content: &[u8], mode: u32) -> Result<(), StateE
 
 fn write_synced(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
-    // The umask may have taken bits away; secrets lose nothing by it, public files must stay readable.
+    // Override the umask, so that public files stay readable.
     file.set_permissions(fs::Permissions::from_mode(mode))?;
     file.write_all(content)?;
     file.sync_all()
@@ -159,7 +156,7 @@ fn random_suffix(path: &Path) -> Result<String, StateError> {
 /// Reads a file that holds a secret.
 ///
 /// # Errors
-/// It is missing, or anybody but its owner (us) can read it: such a secret is no secret any more.
+/// It is missing, too large, accessible to others, or owned by another user.
 pub fn read_private(path: &Path) -> Result<crate::secret::Secret<Vec<u8>>, StateError> {
     let mut file = File::open(path).map_err(StateError::io(path))?;
     let metadata = file.metadata().map_err(StateError::io(path))?;
@@ -172,10 +169,10 @@ pub fn read_private(path: &Path) -> Result<crate::secret::Secret<Vec<u8>>, State
     Ok(crate::secret::Secret::new(content))
 }
 
-/// Reads a text file that is no secret.
+/// Reads a text file without checking its permissions. Content beyond 64 MiB is ignored.
 ///
 /// # Errors
-/// It is missing, too large, or not UTF-8.
+/// It is missing, unreadable, or not UTF-8.
 pub fn read_text(path: &Path) -> Result<String, StateError> {
     let file = File::open(path).map_err(StateError::io(path))?;
     let mut content = String::new();

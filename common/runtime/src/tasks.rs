@@ -1,4 +1,4 @@
-//! The only place that starts tasks: each has a name, a policy for its failure, and an end that is waited for.
+//! Supervised tasks. Each has a name and a failure policy, and is awaited at shutdown.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 pub enum OnError {
     /// The whole group is cancelled; [`TaskGroup::drain`] returns the failure.
     Shutdown,
-    /// It is logged, everything else goes on.
+    /// The failure is logged, and the other tasks continue.
     Log,
 }
 
@@ -33,12 +33,10 @@ pub enum TaskFailure {
         /// Its error, or the text of its panic.
         reason: String,
     },
-    /// Tasks did not end in time and were dropped where they stood.
+    /// Tasks did not end in time and were aborted.
     #[error("tasks did not stop within {deadline:?}: {}", names.join(", "))]
     Unfinished {
-        /// How long they had.
         deadline: Duration,
-        /// Who they are.
         names: Vec<&'static str>,
     },
 }
@@ -68,7 +66,7 @@ impl Inner {
     }
 }
 
-/// Takes the task off the list however it ends: returning, panicking or dropped.
+/// Unregisters a task on drop, whether it returned, panicked or was aborted.
 struct Entry {
     inner: Arc<Inner>,
     id: u64,
@@ -106,15 +104,15 @@ impl TaskGroup {
         self.inner.cancelled.clone()
     }
 
-    /// Starts a task. It runs to its own end: watch [`Self::token`], or wrap the body in
-    /// `token.run_until_cancelled(..)` if it may be dropped at any await.
+    /// Starts a task. Cancellation is cooperative: watch [`Self::token`], or wrap the body in
+    /// `token.run_until_cancelled(..)` if it is cancel-safe.
     pub fn spawn<E: Display>(
         &self,
         name: &'static str,
         on_error: OnError,
         task: impl Future<Output = Result<(), E>> + Send + 'static,
     ) {
-        // Behind a pointer: else the runtime's code for a task is in the program once for each place that starts one.
+        // Boxing avoids monomorphizing tokio's task code for every call site.
         self.start(name, on_error, task.map(|ended| ended.map_err(|error| error.to_string())).boxed());
     }
 

@@ -1,4 +1,4 @@
-//! Where log lines go and in which form. One line per event, whatever was in it, and nothing that could steer a terminal.
+//! Log output. Each event is one line, with control characters escaped.
 
 pub mod recent;
 
@@ -12,7 +12,7 @@ use tracing_subscriber::{Layer, fmt};
 
 /// Environment variable with the filter, for example `info,muster_agent=debug`.
 pub const FILTER_VARIABLE: &str = "MUSTER_LOG";
-/// What is logged unless told otherwise: openraft repeats what our own lines say.
+/// The default filter. It quiets openraft, whose messages duplicate Muster's own.
 pub const FILTER_DEFAULT: &str = "info,openraft=error";
 /// Longest log line in bytes; the rest is cut.
 const LINE_MAX: usize = 16 * 1024;
@@ -20,7 +20,7 @@ const LINE_MAX: usize = 16 * 1024;
 /// Form of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Format {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Human,
     /// One JSON object per line.
@@ -30,10 +30,9 @@ pub enum Format {
 /// Logging could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
-    /// The filter makes no sense.
+    /// The filter is invalid.
     #[error("{FILTER_VARIABLE}=`{value}`: {reason}; example: `info,muster_agent=debug`")]
     Filter {
-        /// What it says.
         value: String,
         /// What is wrong.
         reason: String,
@@ -46,12 +45,12 @@ pub enum TelemetryError {
 /// Sends log lines to standard error, filtered by [`FILTER_VARIABLE`] ([`FILTER_DEFAULT`] if it is not set).
 ///
 /// # Errors
-/// The filter makes no sense, or logging is set up already.
+/// The filter is invalid, or logging is already initialized.
 pub fn init(format: Format) -> Result<(), TelemetryError> {
     let targets =
         parse_filter(&std::env::var(FILTER_VARIABLE).unwrap_or_else(|_| FILTER_DEFAULT.to_owned()))?;
     let lines = match format {
-        // Colours of ours could not be told from those of an attacker.
+        // No colours: their escape sequences could not be distinguished from injected ones.
         Format::Human => fmt::layer().with_writer(OneLine).with_ansi(false).boxed(),
         Format::Json => fmt::layer().json().flatten_event(true).with_writer(OneLine).with_ansi(false).boxed(),
     };
@@ -66,7 +65,7 @@ fn parse_filter(value: &str) -> Result<Targets, TelemetryError> {
     })
 }
 
-/// Whether a character steers a terminal, or the order in which others are shown, instead of being shown itself.
+/// Whether a character is a control character or a bidirectional formatting character.
 #[must_use]
 pub fn steers(one: char) -> bool {
     let marks = ['\u{61c}', '\u{200e}', '\u{200f}'];
@@ -85,7 +84,7 @@ impl<'a> MakeWriter<'a> for OneLine {
     }
 }
 
-/// The formatter hands over each event in one piece, ending with a line feed.
+/// Escapes and truncates events. It relies on the formatter writing each event in one call, ending with a line feed.
 struct Line<W>(W);
 
 impl<W: Write> Write for Line<W> {
@@ -100,7 +99,7 @@ impl<W: Write> Write for Line<W> {
             match one {
                 '\n' => line.push_str("\\n"),
                 '\r' => line.push_str("\\r"),
-                // As in JSON, so that a line of that form can still be read.
+                // Use JSON's escape syntax, so that JSON lines stay valid.
                 _ if steers(one) && one != '\t' => {
                     line.push_str(&format!("\\u{:04x}", u32::from(one)));
                 }

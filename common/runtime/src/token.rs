@@ -32,7 +32,7 @@ impl TokenKind {
 /// Why a text is not a join token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Not the four parts.
+    /// It does not have four parts.
     #[error("not a join token: expected mt1.<c|h>.<CA digest>.<secret>, as `muster token` prints it")]
     Form,
     /// From another version.
@@ -41,10 +41,10 @@ pub enum TokenError {
     /// Neither coordinator nor host.
     #[error("join token is for neither a coordinator (c) nor a host (h)")]
     Kind,
-    /// A digest is cut or mistyped.
+    /// The CA digest is malformed.
     #[error("join token is malformed: its CA digest is not 64 hex digits")]
     Digest,
-    /// The secret is cut or mistyped.
+    /// The secret is malformed.
     #[error("join token is malformed: its secret is not 64 hex digits")]
     Secret,
     /// For the other kind of joiner.
@@ -74,7 +74,7 @@ impl JoinToken {
         Ok(Self::with_secret(kind, ca, Secret::random()?))
     }
 
-    /// A token with this secret, which nobody may be able to guess.
+    /// A token with a given secret, which must be unpredictable.
     #[must_use]
     pub const fn with_secret(kind: TokenKind, ca: CaDigest, secret: Secret<[u8; 32]>) -> Self {
         Self { kind, ca, secret }
@@ -104,7 +104,7 @@ impl JoinToken {
         self.kind
     }
 
-    /// The CA that the joiner must meet.
+    /// The digest of the CA that the coordinator must present.
     #[must_use]
     pub const fn ca(&self) -> &CaDigest {
         &self.ca
@@ -142,7 +142,7 @@ impl FromStr for JoinToken {
             _ => return Err(TokenError::Kind),
         };
         let ca = ca.parse().map_err(|_| TokenError::Digest)?;
-        // The digest's form is the secret's too: 32 bytes in lower-case hex, one spelling only.
+        // A secret has the same canonical form as a digest: 32 bytes in lower-case hex.
         secret.parse::<Sha256Hex>().map_err(|_| TokenError::Secret)?;
         let mut bytes = [0_u8; 32];
         hex::decode_to_slice(secret, &mut bytes).map_err(|_| TokenError::Secret)?;

@@ -1,5 +1,5 @@
-//! A server that ran out of file descriptors serves again as soon as there are some. In a process of its own, because
-//! it takes all descriptors of the process.
+//! Checks that a server recovers from running out of file descriptors. It is a separate test binary, because it exhausts the
+//! descriptors of its process.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::net::TcpStream;

@@ -16,7 +16,7 @@ const MTU_MIN: u16 = 1_280;
 const MTU_MAX: u16 = 8_920;
 /// Milliseconds of a day.
 const DAY: u64 = 86_400_000;
-/// Most hosts, and most labels, that one service can ask for.
+/// The maximum number of hosts, and of labels, in a service's `place`.
 const PLACE_MAX: usize = 100;
 
 pub(crate) fn check(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
@@ -44,7 +44,8 @@ pub(crate) fn check(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     found
 }
 
-/// Nothing else is judged then: it would take long, and the reader would not see the one mistake that matters.
+/// Checks the number of networks and services. If it fails, the other checks are skipped: they would be slow and bury this
+/// error.
 fn too_many(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     let counts =
         [("networks", spec.networks.len(), NETWORKS_MAX), ("services", spec.services.len(), SERVICES_MAX)];
@@ -58,7 +59,7 @@ fn too_many(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     counts.into_iter().filter(|(_, count, most)| count > most).map(told).collect()
 }
 
-/// Fields that are mappings and were written as something else. Serde would read a list as one, field by field.
+/// Reports fields that must be mappings but are not. Serde would accept a list, and assign its items to fields by position.
 pub(crate) fn not_mappings(value: &Value, places: &Places) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     let mut judge = |path: String, value: &Value| {
@@ -120,7 +121,7 @@ fn host_bits(path: &str, subnet: Ipv4Net, places: &Places) -> Diagnostic {
     )
 }
 
-/// All networks that the file writes or uses, and their overlaps.
+/// Validates the subnets, and checks them for overlaps with each other, the mesh and the default networks.
 fn check_networks(spec: &PlatformSpec, places: &Places, found: &mut Vec<Diagnostic>) {
     // The mesh has no name.
     let mut seen: Vec<(Option<&Name>, Ipv4Net)> = vec![(None, spec.mesh.subnet)];
@@ -262,7 +263,7 @@ fn check_labels(name: &Name, service: &ServiceSpec, places: &Places, found: &mut
             ));
         }
     }
-    // The names a mistyped common field is most often meant to be; kinds judge all others.
+    // Catch misspellings of the common fields here. The kinds validate all other fields.
     let common = [
         "kind",
         "place",

@@ -9,13 +9,13 @@ pub const SERVICES_MAX: usize = 500;
 /// Most networks in one file: each is compared with all others.
 pub const NETWORKS_MAX: usize = 500;
 
-/// Most nodes (values and keys), counting what anchors keep and aliases repeat.
+/// The maximum number of keys and values, including the copies for anchors and aliases.
 pub const NODES_MAX: usize = 50_000;
 
-/// Most bytes of keys and values, counting the same. An entry of the log holds no more.
+/// The maximum bytes of keys and values, including those copies. A Raft log entry holds no more.
 pub const TEXT_MAX: usize = 2 << 20;
 
-/// Most anchors, and most aliases.
+/// The maximum number of anchors, and of aliases.
 pub const ALIASES_MAX: usize = 500;
 
 /// Deepest nesting.
@@ -24,11 +24,11 @@ pub const DEPTH_MAX: usize = 40;
 /// Longest key, in bytes.
 pub const KEY_LEN_MAX: usize = 256;
 
-/// Most mistakes that are told at once; the others show when these are corrected.
+/// The maximum number of errors reported at once.
 pub const MISTAKES_MAX: usize = 100;
 
 /// Most characters of a message or path that are shown.
 pub const TEXT_SHOWN: usize = 300;
 
-/// Longest word for which a similar one is looked for, in bytes.
+/// The maximum length in bytes of a word for which a correction is suggested.
 pub const WORD_MAX: usize = 64;

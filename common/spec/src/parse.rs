@@ -14,7 +14,7 @@ use crate::suggest::nearest;
 use crate::tree::Tree;
 use crate::{check, foreign, yaml};
 
-/// Most values of a wrong type that are told at once: the file is read again for each.
+/// The maximum number of type errors reported at once. Each requires another pass over the file.
 const MISTYPED_MAX: usize = 10;
 
 /// A spec that follows all rules that need no knowledge of kinds.
@@ -22,14 +22,14 @@ const MISTYPED_MAX: usize = 10;
 pub struct Parsed {
     /// The spec.
     pub spec: PlatformSpec,
-    /// Where its fields stand, for the kinds' diagnostics.
+    /// The source positions of its fields, for the kinds' diagnostics.
     pub places: Places,
 }
 
 /// Reads and validates a spec file, without knowledge of the kinds' settings.
 ///
 /// # Errors
-/// The first mistakes, in the order of the file. Wrong types hide what is judged after them, and a syntax error all else.
+/// The first errors, in file order. Type errors suppress the later checks, and a syntax error suppresses all others.
 pub fn parse(yaml: &str) -> Result<Parsed, Vec<Diagnostic>> {
     parse_with_kinds(yaml, &|_, _| None)
 }
@@ -65,7 +65,7 @@ fn first(mut found: Vec<Diagnostic>) -> Vec<Diagnostic> {
     found
 }
 
-/// Whoever gives a default network another subnet does not mean to cut its members off from the internet.
+/// Keeps a default network's egress unless the spec sets it: changing the subnet must not block internet access.
 fn keep_egress(value: &Value, spec: &mut PlatformSpec) {
     for (name, network) in &mut spec.networks {
         let written = value["networks"][name.as_str()].get("egress").is_some();
@@ -78,7 +78,7 @@ fn keep_egress(value: &Value, spec: &mut PlatformSpec) {
 /// Reads one YAML document of any type, such as a drill, with the same limits and spellings as a spec.
 ///
 /// # Errors
-/// The mistake that ended the reading.
+/// The error that stopped parsing.
 pub fn parse_document<T: DeserializeOwned + JsonSchema>(yaml: &str) -> Result<(T, Places), Vec<Diagnostic>> {
     let mut tree = read(yaml)?;
     spelling::respell(&mut tree, &spelling::schema_of::<T>());
@@ -112,7 +112,7 @@ pub(crate) fn typed_at<T: DeserializeOwned>(
     })
 }
 
-/// The first value of a wrong type, and those of other entries: the one that has it is left out, and the rest is read again.
+/// Collects further type errors by removing each failing entry and deserializing the rest again.
 fn with_others(mut value: Value, places: &Places, mut found: Vec<Diagnostic>) -> Vec<Diagnostic> {
     while found.len() < MISTYPED_MAX && found.last().is_some_and(|last| leave_out(&mut value, &last.path)) {
         let Err(next) = typed::<PlatformSpec>(&value, places) else { break };
@@ -121,7 +121,7 @@ fn with_others(mut value: Value, places: &Places, mut found: Vec<Diagnostic>) ->
     found
 }
 
-/// Leaves out the service, the network or the setting of the mesh that this path leads to, or into. False = there is none.
+/// Removes the top-level section's entry that contains `path`, such as a service. Returns whether there was one.
 fn leave_out(value: &mut Value, path: &str) -> bool {
     let mut steps = path.split('.');
     let entry = steps.next().zip(steps.next());
@@ -129,7 +129,7 @@ fn leave_out(value: &mut Value, path: &str) -> bool {
     left.is_some()
 }
 
-/// A missing field may be there under a mistyped name.
+/// Diagnoses a missing field that is present under a misspelled name.
 fn mistyped(value: &Value, places: &Places, path: &str, message: &str) -> Option<Diagnostic> {
     let missing = missing_field(message)?;
     let steps = path.split('.').filter(|step| !step.is_empty());
@@ -228,7 +228,6 @@ mod tests {
         assert!(found.message.contains("duration"), "{found:?}");
     }
 
-    /// Only the first one was told.
     #[test]
     fn wrong_types_in_several_entries_are_told_at_once() {
         let service = |name: &str| format!("  {name}:\n    kind: app\n    update:\n      soak: 30\n");

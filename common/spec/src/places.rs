@@ -6,7 +6,7 @@ use muster_model::view::Diagnostic;
 
 use crate::limits::{KEY_LEN_MAX, TEXT_SHOWN};
 
-/// Where each field of a file stands, found by a path such as `services.pg.ports.0.port`.
+/// The source position of each field, by a path such as `services.pg.ports.0.port`.
 ///
 /// A tree like the file itself: its size is bounded by the file's, however deep and long the keys are.
 #[derive(Debug, Clone, Default)]
@@ -52,7 +52,7 @@ impl Places {
         service.origin.as_deref().filter(|_| service.below.is_empty() || self.line_of(path).is_none())
     }
 
-    /// Line of a field, counted from 1; absent = it is not written.
+    /// The line of a field, starting at 1; `None` if the file does not have it.
     #[must_use]
     pub fn line_of(&self, path: &str) -> Option<u64> {
         let (place, rest) = self.walk_to(path);
@@ -63,8 +63,8 @@ impl Places {
         self.walk_to(path).0
     }
 
-    /// Keys may hold dots (labels do), so the longest key that fits is taken at each step.
-    /// Returns the place that was reached, and what of the path is not below it.
+    /// Returns the deepest field on the path, and the rest of the path. Keys such as labels may contain dots, so each step
+    /// takes the longest matching key.
     fn walk_to<'p>(&self, path: &'p str) -> (&Self, &'p str) {
         let ends = (0..=path.len().min(KEY_LEN_MAX)).rev();
         let keys = ends.filter(|end| *end == path.len() || path.as_bytes()[*end] == b'.');
@@ -77,7 +77,7 @@ impl Places {
     }
 }
 
-/// A text for operators that may hold what they wrote, cut to a readable length.
+/// Truncates a message, which may quote the input, to a readable length.
 pub(crate) fn shorten(text: &str) -> String {
     match text.char_indices().nth(TEXT_SHOWN) {
         Some((end, _)) => format!("{}...", &text[..end]),

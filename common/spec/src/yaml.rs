@@ -40,7 +40,7 @@ pub(crate) fn read(yaml: &str) -> Result<Tree, Diagnostic> {
             max_total_scalar_bytes: TEXT_MAX,
             max_recorded_anchor_events: NODES_MAX,
             max_recorded_anchor_bytes: TEXT_MAX,
-            // Many services may share one anchor: what they repeat is counted.
+            // Many services may share one anchor. The expanded size is limited instead.
             enforce_alias_anchor_ratio: false,
         },
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: NODES_MAX },

@@ -1,4 +1,4 @@
-//! All open connections of a server: how many there may be, and which must go. Knows nothing about requests.
+//! Tracks a server's open connections, limits their number, and closes those that are no longer valid.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,20 +10,20 @@ use tokio_util::sync::CancellationToken;
 use super::Peer;
 use crate::access::Revocations;
 
-/// How much a server lets in at once.
+/// A server's connection limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Connections in all.
+    /// The total number of connections.
     pub connections: usize,
-    /// Connections of one key: a host that was taken over cannot crowd out the others.
+    /// Connections per client key, so that a compromised host cannot starve the others.
     pub per_key: usize,
     /// Connections without certificate.
     pub anonymous: usize,
     /// How long a connection without certificate may stay.
     pub anonymous_age: Duration,
-    /// Handshakes going on, in all.
+    /// The total number of concurrent handshakes.
     pub handshakes: usize,
-    /// Handshakes going on, from one address.
+    /// Concurrent handshakes per IP address.
     pub handshakes_per_address: usize,
 }
 
@@ -62,12 +62,12 @@ struct Entry {
     expired_when_opened: bool,
 }
 
-/// A connection's place in the list; given back when dropped.
+/// A connection's registration, which is removed on drop.
 #[derive(Debug)]
 pub(super) struct Place {
     connections: Arc<Connections>,
     id: u64,
-    /// Cancelled when the connection must go.
+    /// Cancelled when the connection must be closed.
     pub close: CancellationToken,
 }
 
@@ -77,7 +77,7 @@ impl Drop for Place {
     }
 }
 
-/// A handshake's place; given back when dropped.
+/// A permit for one handshake, which is released on drop.
 #[derive(Debug)]
 pub(super) struct Handshake {
     connections: Arc<Connections>,
@@ -120,8 +120,8 @@ impl Connections {
         Some(Handshake { connections: Arc::clone(self), address })
     }
 
-    /// Lets a connection in, or says why not. All with one key share its places for calls and its room for answers. `now` is
-    /// wall (unix ms) and monotonic time.
+    /// Registers a connection, or names the limit that it exceeds. Connections with the same key share their limits on large
+    /// requests and unread responses. `now` is the wall time in Unix milliseconds and the monotonic time.
     pub fn admit(self: &Arc<Self>, peer: &mut Peer, now: (u64, Duration)) -> Result<Place, &'static str> {
         let mut state = self.state();
         if state.open.len() >= self.limits.connections {
@@ -153,8 +153,9 @@ impl Connections {
         Ok(Place { connections: Arc::clone(self), id, close })
     }
 
-    /// Closes what must go: revoked, expired since it was opened, anonymous for too long. One that was expired when it
-    /// was opened stays: the access table lets it do next to nothing, and that must not be interrupted.
+    /// Closes connections that are revoked, have expired since they opened, or have been anonymous for too long. One that
+    /// opened with an expired certificate stays: it may call only a few methods, such as renewal, which must not be
+    /// interrupted.
     pub fn sweep(&self, revocations: &dyn Revocations, now: (u64, Duration)) {
         for entry in self.state().open.values() {
             let reason = match &entry.peer.certificate {

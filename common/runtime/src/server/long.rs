@@ -1,5 +1,5 @@
-//! Requests with long messages: each takes memory until it is answered, so one key may have only a few at once. Their
-//! answers take some until they are read.
+//! Limits the concurrent large requests of each client key, because each holds memory until it is handled. Also applies the
+//! limit on unread responses.
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
@@ -16,13 +16,13 @@ use tower::Service;
 
 use super::{Peer, unread};
 
-/// Bytes that any request may bring; nearly all bring less.
+/// The size in bytes up to which a request needs no permit. Nearly all requests are smaller.
 pub(super) const SHORT: usize = 8 * 1024;
 
-/// Taken by a request once it is long; given back when it was both read and answered.
+/// Acquired when a request becomes large, and released once it has been both read and handled.
 type Place = Arc<OnceLock<OwnedSemaphorePermit>>;
 
-/// All services behind the limit.
+/// Applies the limits to all routes.
 #[derive(Debug, Clone)]
 pub(super) struct LongLimit(pub Routes);
 
@@ -36,7 +36,7 @@ impl Service<http::Request<Body>> for LongLimit {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        // Without a certificate every request took a place before, however short it is.
+        // An anonymous request already holds a permit, whatever its size.
         let peer = request.extensions().get::<Peer>().filter(|peer| peer.certificate.is_some());
         let Some((places, room)) = peer.map(|peer| (Arc::clone(&peer.calls), Arc::clone(&peer.unread)))
         else {
@@ -53,7 +53,7 @@ impl Service<http::Request<Body>> for LongLimit {
     }
 }
 
-/// The same body; it ends with an error if it gets long and there is no place for it.
+/// Wraps a request body so that it fails if it becomes large while no permit is available.
 fn limited(body: Body, places: Arc<Semaphore>, place: Place) -> Body {
     let mut read = 0;
     let frames = BodyStream::new(body).map(move |frame| {

@@ -1,4 +1,4 @@
-//! The listening side: accepts, shakes hands, keeps count, serves. Who may call what is decided in `access`.
+//! The gRPC server: accept loop, TLS handshakes and connection limits. Authorization is in `access`.
 
 mod connections;
 mod long;
@@ -34,11 +34,11 @@ use crate::tasks::{OnError, TaskGroup};
 pub use connections::Limits;
 pub use stream::{Peer, ServerStream};
 
-/// How often connections are looked through; revocation must cut a stream within two seconds.
+/// How often open connections are checked. A revocation must end a stream within two seconds.
 const SWEEP: Duration = Duration::from_millis(500);
 /// Wait after a failed accept: without it, lack of file descriptors would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How long calls may go on after the group was cancelled, before their connections are closed.
+/// How long calls may continue after shutdown starts, before their connections are closed.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// Serves `routes` on `listener` behind the access table, as tasks of the group, until the group is cancelled.
@@ -124,7 +124,7 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    /// Never ends because of an accept error: file descriptors come back, the listener would not.
+    /// Accepts connections until shutdown. It retries after errors, because a lack of file descriptors is transient.
     async fn run(self, listener: Listener) -> Result<(), Infallible> {
         let stop = self.tasks.token();
         let mut failing = false;
@@ -167,7 +167,7 @@ impl Acceptor {
         };
         drop(place);
         let shown = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        // The verifier has read the same bytes before, so this cannot fail; if it does, nobody gets in.
+        // The verifier has parsed the same bytes, so this should not fail. If it does, reject the client.
         let certificate = match shown.map(|der| PeerCertificate::from_der(der)).transpose() {
             Ok(certificate) => certificate.map(Arc::new),
             Err(error) => return self.refuse(address, error.to_string()),
@@ -181,7 +181,7 @@ impl Acceptor {
         }
     }
 
-    /// A certificate that is not believed is an attempt to note; a scanner or a lost line is not.
+    /// Audits a rejected certificate. Other failures, such as port scans and dropped connections, are only logged.
     fn handshake_failed(&self, address: SocketAddr, error: &io::Error) {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
         match inner {

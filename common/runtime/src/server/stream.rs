@@ -1,4 +1,4 @@
-//! A connection as tonic sees it: bytes, who is at the other end, and an end that we can put to it.
+//! The connection type for tonic: a TLS stream with its peer's identity, which the server can close.
 
 use std::fmt;
 use std::io;
@@ -18,23 +18,22 @@ use crate::certificate::PeerCertificate;
 use crate::identity::Role;
 use crate::net;
 
-/// Calls of one anonymous connection whose messages are read at once: each of them takes memory.
+/// The number of requests that are read concurrently on one anonymous connection. It bounds their memory.
 pub(super) const ANONYMOUS_CALLS: usize = 4;
-/// Long requests of one key at once. An agent has up to ten: its session, and programs that operators run on its host.
+/// Concurrent large requests per key. An agent has up to ten: its session, and the commands that operators run on its host.
 pub(super) const LONG_CALLS: usize = 16;
-/// KiB of answers that one key may leave unread. Hundreds of calls at once, each answered with a large platform, need less.
+/// The KiB of responses that one key may leave unread: enough for hundreds of concurrent status calls on a large platform.
 pub(super) const UNREAD_KIB: usize = 64 * 1024;
 
-/// Who is at the other end. In the extensions of every request.
+/// The client of a connection. It is in the extensions of every request.
 #[derive(Debug, Clone)]
 pub struct Peer {
-    /// Where they come from.
     pub address: SocketAddr,
-    /// What they showed, signed by our CA but possibly expired or revoked; none if they are anonymous.
+    /// The client's certificate, signed by a trusted CA but possibly expired or revoked; `None` if it is anonymous.
     pub certificate: Option<Arc<PeerCertificate>>,
-    /// Places for [`ANONYMOUS_CALLS`] of the connection, or for [`LONG_CALLS`] of all connections with the same key.
+    /// Permits for the connection's [`ANONYMOUS_CALLS`], or for the [`LONG_CALLS`] of all connections with the same key.
     pub(crate) calls: Arc<Semaphore>,
-    /// Room for [`UNREAD_KIB`] of all connections with the same key.
+    /// The budget of [`UNREAD_KIB`], shared by all connections with the same key.
     pub(super) unread: Arc<Semaphore>,
 }
 
@@ -42,7 +41,7 @@ impl Peer {
     pub(super) fn new(address: SocketAddr, certificate: Option<Arc<PeerCertificate>>) -> Self {
         let (calls, unread) = match certificate.as_ref().map(|certificate| certificate.identity.role) {
             None => (ANONYMOUS_CALLS, UNREAD_KIB),
-            // Raft must not be refused anything, and whoever has such a key could do worse.
+            // Raft must never be throttled, and a coordinator's key is fully trusted anyway.
             Some(Role::Coordinator) => (Semaphore::MAX_PERMITS, Semaphore::MAX_PERMITS),
             Some(Role::Agent | Role::Admin | Role::Operator | Role::Viewer | Role::Deployer) => {
                 (LONG_CALLS, UNREAD_KIB)
@@ -99,7 +98,7 @@ impl AsyncRead for ServerStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // HTTP/2 always reads, so the reader is who wakes up when the connection must go.
+        // HTTP/2 always has a read pending, so waking the reader is enough to close the connection.
         if self.closed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(closed()));
         }

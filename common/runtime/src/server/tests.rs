@@ -1,4 +1,4 @@
-//! Real servers and channels on loopback, with a service written by hand: who gets in, who is cut off.
+//! Tests of authorization and connection limits, with real servers and channels on loopback.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -37,7 +37,7 @@ const SESSION: &str = "/muster.test.v1.Test/Session";
 const LONG: &str = "/muster.test.v1.Test/Long";
 const NO_ROW: &str = "/muster.test.v1.Test/NoRow";
 
-/// Answers every call with who the caller is, but one at length, and a session with an echo.
+/// Responds with the caller's identity. One method returns a large response, and sessions echo their input.
 #[derive(Clone)]
 struct TestService;
 
@@ -190,7 +190,7 @@ async fn code(channel: &Channel, method: &'static str) -> Code {
     call(channel, method).await.map_or_else(|status| status.code(), |_| Code::Ok)
 }
 
-/// Waits until a call that anyone may make, with this message, is answered like this.
+/// Repeats an unrestricted call with this message until it returns the wanted code.
 async fn answers(channel: &Channel, text: &str, wanted: Code) {
     let asked = async {
         while say(channel, ANYONE, text).await.map_or_else(|status| status.code(), |_| Code::Ok) != wanted {
@@ -200,7 +200,7 @@ async fn answers(channel: &Channel, text: &str, wanted: Code) {
     tokio::time::timeout(SOON, asked).await.unwrap();
 }
 
-/// Begins a call, says so much and never that this is all; begins again if it is refused.
+/// Holds a request open after sending `said`, and retries if it is rejected.
 async fn hold(channel: Channel, said: Option<String>) {
     let mut grpc = tonic::client::Grpc::new(channel);
     loop {
@@ -212,7 +212,7 @@ async fn hold(channel: Channel, said: Option<String>) {
     }
 }
 
-/// A long answer of which only the head is read.
+/// Requests a large response and reads only its headers.
 async fn unread(channel: &Channel) -> Streaming<String> {
     let mut grpc = tonic::client::Grpc::new(channel.clone());
     grpc.ready().await.unwrap();
@@ -325,7 +325,7 @@ async fn revocation_cuts_an_open_stream_within_two_seconds_and_no_other() {
     assert!(cut.echo().await && kept.echo().await);
     let serial = bad.credentials().unwrap().certificate().serial.clone();
     world.revoked.0.lock().unwrap().insert(serial);
-    // Two seconds are promised; the next keepalive ping, which would fail too, comes later than this.
+    // The guarantee is two seconds. A shorter limit rules out the next keepalive ping as the cause.
     assert!(cut.ended().await < Duration::from_millis(1500));
     assert!(kept.echo().await);
     for method in [AGENT, ANYONE, RENEW] {

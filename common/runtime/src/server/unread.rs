@@ -1,5 +1,4 @@
-//! Answers that their callers do not read. HTTP/2 keeps them for as long as the connection lives, so one key may leave
-//! only so much unread.
+//! Limits the unread responses of each client key, because HTTP/2 buffers them for the lifetime of the connection.
 
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Bytes;
 
-/// A part of an answer. Its room is given back once its last byte has gone out, or nobody waits for it any more.
+/// A chunk of a response. Its permit is released when the chunk has been sent or discarded.
 struct Part {
     data: Bytes,
     _room: OwnedSemaphorePermit,
@@ -23,7 +22,7 @@ impl AsRef<[u8]> for Part {
     }
 }
 
-/// The same body; it ends with a refusal if there is no room for what comes next. `room` is counted in KiB.
+/// Wraps a response body so that it ends with `RESOURCE_EXHAUSTED` if a chunk exceeds the remaining budget, counted in KiB.
 pub(super) fn limited(body: Body, room: Arc<Semaphore>) -> Body {
     Body::new(body.map_frame(move |frame| {
         let length = frame.data_ref().map_or(0, Bytes::len);
@@ -35,11 +34,11 @@ pub(super) fn limited(body: Body, room: Arc<Semaphore>) -> Body {
     }))
 }
 
-/// How an answer ends that is refused halfway. An error in its place would reach nobody: callers would see a connection that broke.
+/// The trailers that abort a response. A body error would reach the client only as a broken connection.
 fn refusal() -> HeaderMap {
     let mut trailers = HeaderMap::new();
     let why = "too many unread responses for this key: close stalled requests, then try again";
-    // Only the text could fail, and the code alone would do.
+    // Only encoding the message can fail, and the code alone is sufficient.
     Status::resource_exhausted(why).add_header(&mut trailers).ok();
     trailers
 }

@@ -1,4 +1,4 @@
-//! What we show to others: our certificate, our key, and the CA that a joiner checks against its token.
+//! This process's TLS credentials: its key, its certificate, and the CAs that a joining node checks against its token.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use rustls::sign::CertifiedKey;
 use crate::certificate::{self, CaFacts, CertificateError, PeerCertificate};
 use crate::keys::{KeyError, NodeKey};
 
-/// Why a certificate cannot be used as ours.
+/// Why a certificate and key cannot be used as credentials.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// It cannot be read.
@@ -23,7 +23,7 @@ pub enum CredentialsError {
     OtherKey(String),
 }
 
-/// A certificate of ours with its key, ready for handshakes.
+/// A certificate chain and its key, ready for handshakes.
 #[derive(Clone)]
 pub struct Credentials {
     pub(super) certified: Arc<CertifiedKey>,
@@ -32,7 +32,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Puts a certificate, its key and the platform's CAs together (all PEM).
+    /// Combines a key with its certificate and the platform's CAs, both as PEM.
     ///
     /// # Errors
     /// One of them is malformed, or the certificate is for another key.
@@ -42,7 +42,7 @@ impl Credentials {
         if certificate.key != key.digest() {
             return Err(CredentialsError::OtherKey(certificate.identity.to_string()));
         }
-        // A CA that another one vouches for comes with that word; a joiner looks for the one that its token pins.
+        // Send any cross-certificate and the CAs too: a joining node looks for the CA that its token pins.
         let mut chain = certificate::ders_from_pem(certificate_pem)?;
         chain.extend(certificate::ders_from_pem(ca_pem)?);
         Ok(Self {
@@ -52,13 +52,13 @@ impl Credentials {
         })
     }
 
-    /// Mark of the platform's CAs as we have them; empty = another one than the first of them signed our certificate.
+    /// The fingerprint of the trusted CAs; empty unless the first of them issued this certificate.
     #[must_use]
     pub fn ca(&self) -> &str {
         &self.ca
     }
 
-    /// What our certificate says.
+    /// The parsed leaf certificate.
     #[must_use]
     pub fn certificate(&self) -> &PeerCertificate {
         &self.certificate

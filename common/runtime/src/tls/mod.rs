@@ -1,4 +1,4 @@
-//! TLS 1.3 with ring, nothing else: who is believed in a handshake. What they may then do is decided in `access`.
+//! Authentication with TLS 1.3, using ring. Authorization is in `access`.
 
 mod credentials;
 mod trust;
@@ -33,7 +33,7 @@ fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// Everything about TLS that one process has: made once, its parts replaced while connections run.
+/// A process's TLS configuration. Its credentials, CAs and pins can be replaced while connections are open.
 #[derive(Debug)]
 pub struct Tls {
     ours: Arc<Ours>,
@@ -43,7 +43,7 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Without `credentials` we dial anonymously and cannot listen.
+    /// Without `credentials`, it connects anonymously and cannot serve.
     #[must_use]
     pub fn new(
         credentials: Option<Credentials>,
@@ -55,30 +55,30 @@ impl Tls {
         Self { ours, trust, pins, clock }
     }
 
-    /// Shows another certificate from the next handshake on; open connections stay.
+    /// Replaces the credentials for future handshakes. Open connections are unaffected.
     pub fn rotate(&self, credentials: Credentials) {
         self.ours.0.store(Some(Arc::new(credentials)));
     }
 
-    /// Whom we believe.
+    /// The trusted CAs.
     #[must_use]
     pub const fn trust(&self) -> &Arc<Trust> {
         &self.trust
     }
 
-    /// Keys whose expired certificates are forgiven.
+    /// The keys whose certificates are accepted after expiry.
     #[must_use]
     pub const fn pins(&self) -> &Arc<PinnedKeys> {
         &self.pins
     }
 
-    /// What we show at the moment.
+    /// The current credentials.
     #[must_use]
     pub fn credentials(&self) -> Option<Arc<Credentials>> {
         self.ours.0.load_full()
     }
 
-    /// For the listening side. Follows [`Self::rotate`] and changes of trust by itself.
+    /// The server configuration. It picks up [`Self::rotate`] and changes of trust automatically.
     ///
     /// # Errors
     /// TLS 1.3 is not available in the provider (a broken build).
@@ -94,7 +94,7 @@ impl Tls {
         Ok(Arc::new(config))
     }
 
-    /// For the dialling side. Follows [`Self::rotate`] and changes of trust by itself.
+    /// The client configuration. It picks up [`Self::rotate`] and changes of trust automatically.
     ///
     /// # Errors
     /// TLS 1.3 is not available in the provider (a broken build).
@@ -114,7 +114,7 @@ impl Tls {
     }
 }
 
-/// For a joiner: anonymous, and believing only the CA that its token pins.
+/// The client configuration of a joining node: anonymous, and trusting only the CA that its token pins.
 ///
 /// # Errors
 /// TLS 1.3 is not available in the provider (a broken build).

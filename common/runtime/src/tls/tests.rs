@@ -1,4 +1,4 @@
-//! Handshakes on loopback between honest and dishonest ends.
+//! Tests of TLS handshakes with valid and invalid certificates.
 
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ impl World {
     }
 }
 
-/// What the server (whether it saw a certificate) and the client say after a handshake and one byte.
+/// Performs a handshake and transfers one byte. Returns the server's result (whether it got a certificate) and the client's.
 async fn handshake(server: &Tls, client: Arc<ClientConfig>) -> (Result<bool, String>, Result<(), String>) {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let (near, far) = tokio::io::duplex(64 * 1024);
@@ -78,7 +78,7 @@ async fn handshake(server: &Tls, client: Arc<ClientConfig>) -> (Result<bool, Str
     tokio::join!(serve, dial)
 }
 
-/// Shows any certificate, sound or not, as an attacker would.
+/// Builds credentials from any chain, without validating it.
 fn forge(key: &NodeKey, chain: &[&str]) -> Credentials {
     let chain = chain.iter().map(|pem| crate::certificate::der_from_pem(pem).unwrap()).collect();
     let certified = Arc::new(CertifiedKey::new(chain, key.tls_key().unwrap()));
@@ -86,7 +86,7 @@ fn forge(key: &NodeKey, chain: &[&str]) -> Credentials {
     Credentials { certified, ..credentials(&own, Role::Agent) }
 }
 
-/// What an honest agent's leaf says.
+/// The parameters of a valid agent certificate.
 fn leaf_params() -> CertificateParams {
     let seconds =
         |offset: i64| time::OffsetDateTime::from_unix_timestamp((NOW / 1000) as i64 + offset).unwrap();
@@ -99,7 +99,7 @@ fn leaf_params() -> CertificateParams {
     params
 }
 
-/// A leaf of our own CA that the CA would never sign by itself.
+/// A certificate signed by the trusted CA, with parameters that the CA would never issue.
 fn odd_leaf(ca: &Ca, change: impl FnOnce(&mut CertificateParams)) -> Credentials {
     let key = NodeKey::generate().unwrap();
     let mut params = leaf_params();
@@ -188,7 +188,7 @@ async fn self_signed_and_signed_by_a_leaf_are_refused() {
     let error = world.meet(&world.client(Some(own))).await.0.unwrap_err();
     assert!(error.contains("UnknownIssuer"), "{error}");
 
-    // An agent plays CA: its leaf, sent along as intermediate, signs an admin.
+    // An agent's certificate, sent as an intermediate, signs an admin certificate.
     let agent_key = NodeKey::generate().unwrap();
     let agent =
         world.ca.issue(&agent_key.csr(&name("x1")).unwrap(), &identity(Role::Agent), LEAF_LIFE, NOW).unwrap();
@@ -197,7 +197,7 @@ async fn self_signed_and_signed_by_a_leaf_are_refused() {
     assert!(error.contains("EndEntityUsedAsCa"), "{error}");
 }
 
-/// The first words of a client that knows TLS 1.2 and nothing newer (RFC 5246, 7.4.1.2). None of our programs can say them.
+/// A TLS 1.2 `ClientHello` (RFC 5246, 7.4.1.2), as raw bytes because Muster's clients cannot send one.
 fn old_hello() -> Vec<u8> {
     const START: [u8; 11] = [22, 3, 1, 0, 55, 1, 0, 0, 51, 3, 3];
     // No session, one cipher suite, no compression, one kind of signature.
@@ -287,7 +287,7 @@ async fn the_ca_may_be_changed_with_an_overlap() {
     assert!(world.meet(&old).await.0.is_err());
 }
 
-/// A certificate of the next CA with the word of the one before, as it is given out during a rotation.
+/// A certificate from the new CA with the previous CA's cross-certificate, as issued during a rotation.
 fn vouched(before: &Ca, next: &Ca, role: Role) -> Credentials {
     let key = NodeKey::generate().unwrap();
     let issued = next.issue(&key.csr(&name("x1")).unwrap(), &identity(role), LEAF_LIFE, NOW).unwrap();
@@ -300,10 +300,10 @@ fn vouched(before: &Ca, next: &Ca, role: Role) -> Credentials {
 async fn who_trusts_only_the_ca_before_believes_the_next_one_by_its_word() {
     let world = World::new();
     let next = Ca::create(&name("shop"), NOW).unwrap();
-    // A client that has followed, at a server that has not.
+    // The client has switched to the new CA, and the server has not.
     let client = World::tls(&world.ca, &world.clock, Some(vouched(&world.ca, &next, Role::Agent)));
     assert_eq!(world.meet(&client).await, (Ok(true), Ok(())));
-    // The other way round, and with a token from before.
+    // The reverse, and also a join token from before the rotation.
     let server = World::tls(&world.ca, &world.clock, Some(vouched(&world.ca, &next, Role::Coordinator)));
     let client = world.client(Some(credentials(&world.ca, Role::Agent)));
     assert_eq!(handshake(&server, client.client_config().unwrap()).await, (Ok(true), Ok(())));
@@ -311,11 +311,11 @@ async fn who_trusts_only_the_ca_before_believes_the_next_one_by_its_word() {
         let joiner = join_config(pinned.digest().clone(), Arc::clone(&world.clock) as SharedClock).unwrap();
         assert_eq!(handshake(&server, joiner).await, (Ok(false), Ok(())));
     }
-    // Nobody else's word counts.
+    // A cross-certificate from an unrelated CA is rejected.
     let stranger = Ca::create(&name("shop"), NOW).unwrap();
     let client = World::tls(&world.ca, &world.clock, Some(vouched(&stranger, &next, Role::Agent)));
     assert!(world.meet(&client).await.0.is_err());
-    // Once the CA before is dropped, its word is worth nothing either.
+    // Once the previous CA is no longer trusted, neither is its cross-certificate.
     world.server.trust().replace(&[stranger.pem()]).unwrap();
     let client = World::tls(&world.ca, &world.clock, Some(vouched(&world.ca, &next, Role::Agent)));
     assert!(world.meet(&client).await.0.is_err());

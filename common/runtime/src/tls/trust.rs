@@ -1,4 +1,4 @@
-//! Whom we believe: which CAs may sign, and which keys are known well enough to forgive an expired certificate.
+//! The trusted CAs, and the pinned keys whose certificates are accepted after expiry.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ impl Trust {
         Ok(Self { platform, cas: ArcSwap::from_pointee(CaSet::new(ca_pems)?) })
     }
 
-    /// Trusts these from the next handshake on; during a change of CA, the old and the new.
+    /// Replaces the trusted CAs for future handshakes. During a rotation, pass both the old and the new CA.
     ///
     /// # Errors
     /// As [`Self::new`]; then nothing changes.
@@ -155,7 +155,7 @@ pub(super) fn check_coordinator(
     )
 }
 
-/// The time at which to verify so that expiry alone is forgiven: `now`, but not after the certificate's end.
+/// The verification time that ignores only expiry: `now`, capped at the certificate's `not_after`.
 fn unexpired(facts: &PeerCertificate, now: UnixTime) -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs().min(facts.not_after)))
 }
@@ -164,18 +164,18 @@ pub(super) fn refused(reason: impl ToString) -> Error {
     Error::General(reason.to_string())
 }
 
-/// Digests of the coordinators' public keys: a platform that was off for months starts again by them.
+/// The digests of the coordinators' public keys. They let a platform restart after its certificates expired while it was
+/// off.
 #[derive(Debug, Default)]
 pub struct PinnedKeys(ArcSwap<BTreeSet<KeyDigest>>);
 
 impl PinnedKeys {
-    /// Pins these.
     #[must_use]
     pub fn new(keys: impl IntoIterator<Item = KeyDigest>) -> Self {
         Self(ArcSwap::from_pointee(keys.into_iter().collect()))
     }
 
-    /// Pins these instead, from the next handshake or call on.
+    /// Replaces the pins for future handshakes and calls.
     pub fn replace(&self, keys: impl IntoIterator<Item = KeyDigest>) {
         self.0.store(Arc::new(keys.into_iter().collect()));
     }

@@ -1,4 +1,4 @@
-//! The glue between rustls and `trust`: three verifiers, none of which decides anything of its own.
+//! The rustls certificate verifiers, which delegate to `trust`.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ macro_rules! signatures {
     };
 }
 
-/// Lets in clients without certificate, and clients whose certificate has no other fault than being expired.
+/// Accepts anonymous clients, and certificates that are valid apart from expiry.
 #[derive(Debug)]
 pub(super) struct ClientVerifier(pub Arc<Trust>);
 
@@ -72,7 +72,7 @@ impl ClientCertVerifier for ClientVerifier {
     signatures!();
 }
 
-/// Believes coordinators of the platform.
+/// Accepts the platform's coordinators.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     pub trust: Arc<Trust>,
@@ -94,7 +94,7 @@ impl ServerCertVerifier for ServerVerifier {
     signatures!();
 }
 
-/// Believes a coordinator of whatever platform has the CA that the join token pins.
+/// Accepts a coordinator whose certificate chains to the CA that the join token pins.
 #[derive(Debug)]
 pub(super) struct JoinVerifier(pub CaDigest);
 

@@ -1,5 +1,5 @@
-//! What strangers and operators hand in: join tokens, certificates and their identities, saved snapshots, configuration.
-//! Any input is an error or a value; a value is the same when it is printed and read again.
+//! Property tests of untrusted input: join tokens, certificates, identities, snapshots and configuration. Any input is
+//! rejected, or parses to a value that round-trips.
 
 use muster_model::ids::Name;
 use muster_property::{Target, bytes, text};
@@ -30,7 +30,7 @@ fn lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Only one spelling is a token; nothing of a refused one is told.
+/// Checks that a token has one canonical form, and that an error does not quote the input.
 fn read_token(text: &str) {
     match text.parse::<JoinToken>() {
         Ok(token) => assert_eq!(token.reveal().expose(), text.trim()),
@@ -72,7 +72,7 @@ fn an_identity_is_exactly_one_form() {
     });
 }
 
-/// As TLS hands it over, and as an operator's file holds it.
+/// Parses a certificate both as DER and as PEM.
 fn read_certificate(der: &[u8]) {
     if let Ok(read) = PeerCertificate::from_der(der) {
         assert!(!read.serial.is_empty());
@@ -149,7 +149,7 @@ fn saved_snapshots_survive_the_way_out_and_back_and_damaged_ones_are_refused() {
     };
     target("saved-snapshot").holds(bytes::any_of(vec![whole.clone()]), |file| {
         read(&file);
-        // Blanks in the first line change nothing that is read.
+        // Whitespace in the header does not change the decoded value.
         let found = snapshot_file::decode(&file).ok();
         assert!(
             found.is_none_or(|found| Ok(found) == snapshot_file::decode(&whole)),

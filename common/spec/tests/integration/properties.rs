@@ -1,4 +1,4 @@
-//! Any text is refused with a place and a remedy or read; what was read is the same when it is printed and read again.
+//! Property tests of the spec parser: any text is rejected with a position and a hint, or parses to a spec that round-trips.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ fn seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Each is told with a message, a remedy and a place in the file.
+/// Checks that each diagnostic has a message, a hint and a position in the file.
 fn told(yaml: &str, found: &[Diagnostic]) {
     let lines = yaml.split(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']).count() as u64;
     assert!(!found.is_empty(), "refused without a word");

@@ -18,7 +18,7 @@ use crate::state::command::{Act, LogMeta, NewBlock, Rejected};
 use crate::state::secret_is_of;
 use crate::state::{Member, Phase, Removal, Rendering, Service, ServiceParent, State};
 
-/// Most services, and most members, of a platform.
+/// The maximum number of services of a platform.
 pub const SERVICES_MAX: usize = 500;
 const MEMBERS_MAX: usize = 5_000;
 
@@ -145,7 +145,7 @@ pub(super) fn member<'a>(state: &'a mut State, name: &Name, id: MemberId) -> Res
     row.ok_or_else(|| unknown("member", id))
 }
 
-/// Changes a member, and says so.
+/// Modifies a member and records an event.
 fn change(
     state: &mut State,
     name: &Name,
@@ -274,7 +274,7 @@ fn place(
     Ok(())
 }
 
-/// Addresses of a member are in the blocks of its host, and nobody else's.
+/// Checks that a member's addresses are in its host's blocks and belong to no other member.
 pub(super) fn refuse_taken(
     state: &State,
     host: &HostId,

@@ -8,10 +8,10 @@ use super::{Refusal, acts, event, reason, refusals, unfit, unknown};
 use crate::state::command::{Adoption, LogMeta, Rejected};
 use crate::state::{Member, Service, State};
 
-/// No platform gives out so many. Behind the last number there is none for new members.
+/// The limit for adopted member IDs. No real platform reaches it, and it leaves IDs for new members.
 const NUMBER_MAX: MemberId = MemberId(u64::MAX / 2);
 
-/// Works on a copy, so that what does not fit undoes what came before it.
+/// Adopts a service that was found on hosts. Works on a copy, so that a rejection changes nothing.
 pub fn service(state: &mut State, found: &Adoption, meta: LogMeta) -> Result<(), Refusal> {
     let mut next = state.clone();
     for (name, row) in &found.services {
@@ -34,7 +34,7 @@ pub fn service(state: &mut State, found: &Adoption, meta: LogMeta) -> Result<(),
     Ok(())
 }
 
-/// In the platform's spec too: what is absent from that is to be removed.
+/// Adds the service to the platform's spec too; otherwise it would count as removed from the spec.
 fn write(state: &mut State, found: &Adoption, meta: LogMeta) {
     let Some(platform) = &mut state.platform else { return };
     let mut whole = (*platform.spec).clone();

@@ -9,7 +9,7 @@ use crate::state::{CA_KEY, CaFollower, CaRotation, CaRow, SecretRow, State};
 /// Longest certificate of a CA, in bytes of PEM.
 const PEM_LEN_MAX: usize = 8 * 1024;
 
-/// From now on the new CA signs; both are trusted.
+/// Starts a rotation: the new CA signs, and both CAs are trusted.
 pub fn begin(state: &mut State, new: &NewCa, meta: LogMeta) -> Result<(), Refusal> {
     let present = state.ca.as_ref();
     if present.is_some_and(|ca| ca.rotation.is_some()) {
@@ -37,7 +37,7 @@ pub fn begin(state: &mut State, new: &NewCa, meta: LogMeta) -> Result<(), Refusa
     Ok(())
 }
 
-/// Somebody trusts what this mark stands for, and has a certificate of the CA that signs.
+/// Records that `follower` trusts the CAs with the fingerprint `mark`, and has a certificate from the new CA.
 pub fn follow(state: &mut State, follower: &CaFollower, mark: &str, meta: LogMeta) -> Result<(), Refusal> {
     let Some(ca) = &mut state.ca else { return Err(unfit(&refusals::ca_never_rotated())) };
     let present = muster_model::ca::mark(&ca.bundle());
@@ -57,7 +57,7 @@ pub fn follow(state: &mut State, follower: &CaFollower, mark: &str, meta: LogMet
     Ok(())
 }
 
-/// An operator does not wait for a host: it must join again.
+/// Lets the rotation finish without a host, which must then rejoin.
 pub fn without(state: &mut State, host: &HostId, meta: LogMeta) -> Result<(), Refusal> {
     let name = state.hosts.get(host).ok_or_else(|| unknown("host", host))?.name.to_string();
     let rotation = state.ca.as_mut().and_then(|ca| ca.rotation.as_mut());
@@ -70,7 +70,7 @@ pub fn without(state: &mut State, host: &HostId, meta: LogMeta) -> Result<(), Re
     Ok(())
 }
 
-/// The CA before is no longer trusted.
+/// Ends the rotation: the previous CA is no longer trusted.
 pub fn finish(state: &mut State, version: u64, meta: LogMeta) -> Result<(), Refusal> {
     if !state.ca_waits_for().is_empty() {
         return Err(unfit(&refusals::ca_rotation_incomplete()));

@@ -1,4 +1,4 @@
-//! Commands about the coordinators. Who is one is Raft's own matter; here are their names and their keys.
+//! Commands about the names and keys of coordinators. Raft itself tracks their membership.
 
 use muster_model::ids::Name;
 
@@ -11,7 +11,7 @@ pub fn name(state: &mut State, node: u64, name: &Name) {
     state.coordinators.insert(node, name.clone());
 }
 
-/// To say it again changes nothing, as long as the certificates are remembered.
+/// Forgets a coordinator and revokes its keys. Idempotent while its certificates are on record.
 pub fn remove(state: &mut State, node: u64, meta: LogMeta) -> Result<(), Refusal> {
     let keys = key_holders::of_coordinator(state, node);
     let name = state.coordinators.remove(&node);

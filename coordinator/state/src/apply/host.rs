@@ -67,7 +67,8 @@ pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Res
     Ok(mesh_address)
 }
 
-/// One that is new here may have members of a time that is not known here: they are not stopped before its agent has named them.
+/// Registers a host after a recovery. An unknown host may run members that are newer than the recovered state, so nothing on
+/// it is stopped before its agent has reported them.
 pub fn register_found(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Result<Ipv4Addr, Refusal> {
     let is_new = !state.hosts.contains_key(&new.id);
     let address = register(state, new, meta)?;
@@ -77,7 +78,8 @@ pub fn register_found(state: &mut State, new: &HostRegistration, meta: LogMeta) 
     Ok(address)
 }
 
-/// What its agent has after a recovery; `None` = all of it is known, and its plans are whole again.
+/// Records the unknown members found on a host after a recovery. `None` completes the inventory, after which the host's
+/// plans may stop and remove members again.
 pub fn inventory(
     state: &mut State,
     id: &HostId,
@@ -135,7 +137,7 @@ pub fn liveness(
     }
     host.version = meta.index;
     let name = host.name.to_string();
-    // What was seen before belongs to another boot or may be old: nothing is known until the agent reports.
+    // Earlier observations may be stale or from another run of the agent. Drop them until it reports.
     let keeps_primaries = liveness == Liveness::Down && state.pins_images();
     for member in state.members.values_mut().filter(|m| m.host == *id) {
         let last = member.observed.take().filter(|seen| seen.running && super::primaries::has_role(seen));
@@ -214,7 +216,7 @@ pub fn facts(
     Ok(())
 }
 
-/// Refuses the word of an agent that has been started again since.
+/// Rejects a report from an earlier run of the agent.
 pub fn of_present_boot(host: &Host, boot: &BootId) -> Result<(), Refusal> {
     if host.boot.as_ref() == Some(boot) {
         Ok(())
@@ -246,7 +248,7 @@ pub fn scheduling(
     Ok(())
 }
 
-/// Every member of a host in maintenance is stopped by its plan.
+/// Makes the plan of a host in maintenance stop all its members.
 pub fn rest(state: &mut State, id: &HostId, seen: LogIndex, meta: LogMeta) -> Result<(), Refusal> {
     let host = state.hosts.get(id).ok_or_else(|| unknown("host", id))?;
     if !host.is_in_maintenance() || !host.works() {
@@ -262,7 +264,7 @@ pub fn rest(state: &mut State, id: &HostId, seen: LogIndex, meta: LogMeta) -> Re
     Ok(())
 }
 
-/// Safety: what an agent said of its members before it heard of this confirms nothing.
+/// Sets [`Host::resting`]. Safety: it resets [`Member::told`], so that a report under an earlier plan cannot confirm a stop.
 fn set_resting(state: &mut State, id: &HostId, resting: bool, meta: LogMeta) {
     if let Some(host) = state.hosts.get_mut(id) {
         host.resting = resting;
@@ -274,8 +276,8 @@ fn set_resting(state: &mut State, id: &HostId, resting: bool, meta: LogMeta) {
     touch_services_on(state, id, meta.index);
 }
 
-/// The host's keys are revoked with its row: an agent that comes back is refused, and so is what it says. Members that
-/// were to leave it and whose stop it never confirmed are given up with it; that is the operator's word.
+/// Removes a host and revokes its keys, so that its agent cannot return. Departing members whose stop the agent never
+/// confirmed are dropped too: by removing the host, the operator confirms that they are gone.
 pub fn remove(state: &mut State, id: &HostId, meta: LogMeta) -> Result<(), Refusal> {
     let host = state.hosts.get(id).ok_or_else(|| unknown("host", id))?;
     let (name, up) = (host.name.to_string(), host.is_up());
@@ -322,8 +324,8 @@ pub fn free_blocks(state: &mut State, network: &Name, host: &HostId) -> Result<(
     Ok(())
 }
 
-/// The counter of a host's plan grows here and nowhere else, one per published content: two leaders can never send
-/// different content under one generation, because only one of their `PublishPlan`s has the next counter.
+/// Increments the counter of a host's plan, which nothing else does. Two leaders cannot send different plans under one
+/// generation, because only one of their `PublishPlan` commands has the next counter.
 pub fn publish(
     state: &mut State,
     id: &HostId,
@@ -344,7 +346,8 @@ pub fn publish(
         }
     }
     for member in told {
-        // What was changed since this was decided makes the content another one: it is never sent under this counter.
+        // If the member has changed since this was proposed, the plan's hash differs and it is never sent under this
+        // counter.
         if let Some(row) = state.members.get_mut(*member).filter(|m| m.host == *id) {
             row.told.get_or_insert(counter);
         }

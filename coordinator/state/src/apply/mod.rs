@@ -1,7 +1,7 @@
-//! The only way in which State changes. Checks that a command still fits, writes, bumps versions; contains no policy.
+//! Applies commands, the only way in which the state changes. It checks preconditions and writes, and contains no policy.
 //!
-//! Safety of rolling a new version out over running coordinators: old and new ones apply the same entries, so nothing
-//! here may ask a kind, the scheduler or a reconciler.
+//! During a rolling upgrade, old and new coordinators must apply each entry identically. So nothing here may call a kind,
+//! the scheduler or a reconciler.
 
 mod acts;
 mod adopt;
@@ -55,17 +55,17 @@ pub use swap::supersedes;
 use crate::state::command::{Act, Caller, Command, CommandKind as Kind, LogMeta, Rejected, Reply};
 use crate::state::{EVENTS_KEPT, State};
 
-/// Who acts when nobody asked.
+/// The actor name of automatic actions.
 pub const PLATFORM: &str = "muster";
 
 /// Replies kept per client.
 const REPLIES_KEPT: usize = 64;
-/// Clients remembered.
+/// The number of clients whose replies are kept for deduplication.
 const CLIENTS_KEPT: usize = 256;
 /// Longest `client` text that is remembered, in bytes.
 pub const CLIENT_LEN_MAX: usize = 128;
 
-/// Applies one entry. A rejected command has no effect, but for its line in the audit log.
+/// Applies one entry. A rejected command has no effect except for its audit entry.
 pub fn apply(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply, Rejected> {
     let meta = LogMeta { index: meta.index, at: state.at.max(meta.at) };
     state.index = meta.index;
@@ -86,8 +86,8 @@ pub fn apply(state: &mut State, command: &Command, meta: LogMeta) -> Result<Repl
     result.map_err(Refusal::into_rejected)
 }
 
-/// Why a command would be refused now. To be asked before an operator's start of an operation: one that is refused in the log has
-/// already ended the housekeeping that gives way to it.
+/// Returns why a command would be rejected now, without applying it. Call it before an operator starts an operation: a start
+/// that is rejected in the log has already cancelled the housekeeping that yields to it.
 #[must_use]
 pub fn refusal(state: &State, command: &Command, at: Timestamp) -> Option<Rejected> {
     apply(&mut state.clone(), command, LogMeta { index: state.index.next(), at }).err()
@@ -195,7 +195,7 @@ fn release_hold(state: &mut State, meta: LogMeta) {
     event(state, meta, "platform", &reason::mass_failure_hold_released());
 }
 
-/// The answer that a client got to this call before.
+/// The stored reply to this call, if it is a retry.
 #[must_use]
 pub fn remembered(state: &State, caller: &Caller) -> Option<Reply> {
     let row = state.clients.get(&caller.client)?;
@@ -230,7 +230,7 @@ fn act_on(
     acts::all(state, acts, meta)
 }
 
-/// Refuses a decision that was taken on an older state of the service's family.
+/// Rejects a decision if the service group has changed since index `seen`.
 fn fresh(state: &State, service: &Name, seen: LogIndex) -> Result<(), Refusal> {
     let now = state.fence(service);
     if now > seen {
@@ -270,13 +270,13 @@ fn push_event(state: &mut State, line: EventView) {
     }
 }
 
-/// Writes down what happened outside of the log: an event, and a line in the audit log.
+/// Records an action that happened outside the Raft log, as an event and an audit entry.
 pub fn record(state: &mut State, meta: LogMeta, actor: &str, about: &str, reason: &Reason) {
     Arc::make_mut(&mut state.audit).append(meta.index, meta.at, actor, reason.text());
     event(state, meta, about, reason);
 }
 
-/// Decisions about the services with members on this host, taken before, no longer hold.
+/// Invalidates pending decisions about the services that have members on this host.
 fn touch_services_on(state: &mut State, host: &HostId, index: LogIndex) {
     let names: Vec<Name> = state.members_on(host).map(|(_, m)| m.slot.service.clone()).collect();
     for name in names {

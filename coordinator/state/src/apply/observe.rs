@@ -1,4 +1,4 @@
-//! What an agent saw of its members.
+//! Applies an agent's observations of its members.
 
 use muster_model::ids::{Generation, MemberId, Name};
 use muster_model::reason::Reason;
@@ -30,7 +30,7 @@ pub fn observe(state: &mut State, seen: &Observation, meta: LogMeta) -> Result<(
     for answer in &seen.answers {
         let row = state.tasks.get_mut(&answer.id).filter(|row| row.host == seen.host);
         if let Some(row) = row.filter(|row| row.answer.is_none()) {
-            // By the agent's clock, which may be wrong: never later than now.
+            // The agent's clock may be ahead, so cap the time at the entry's.
             row.answer = Some((answer.at.min(meta.at), answer.outcome.clone()));
         }
     }
@@ -44,7 +44,7 @@ fn note_member(
     observed: Option<&Observed>,
     meta: LogMeta,
 ) {
-    // Plans of another incarnation were counted by another control plane.
+    // Plan counters of different incarnations are not comparable.
     let same = state.platform.as_ref().is_some_and(|p| p.incarnation == seen.generation.incarnation);
     let under = if same { seen.generation.counter } else { 0 };
     if let Some(observed) = observed.filter(|_| state.members.get(&id).is_some_and(|m| m.host == seen.host)) {
@@ -109,7 +109,7 @@ fn note_unresponsive_primary(member: &mut Member, new: Option<&Observed>) {
         last.filter(|last| unresponsive.is_some_and(|new| new.started_at == last.started_at));
 }
 
-/// What is seen again of a container that runs on is no new start.
+/// Records a container's start, unless the same start was observed before.
 fn note_start(member: &mut Member, new: Option<&Observed>, at: Timestamp) {
     let Some(host_time) = new.filter(|new| new.running).and_then(|new| new.started_at) else { return };
     if member.last_start.is_none_or(|last| last.host_time != host_time) {
@@ -117,7 +117,7 @@ fn note_start(member: &mut Member, new: Option<&Observed>, at: Timestamp) {
     }
 }
 
-/// What of a change is worth a line in the history.
+/// The event for a change in a member's status, if the change is significant.
 fn difference(member: &Member, new: Option<&Observed>) -> Option<Reason> {
     let new = new?;
     let old = member.observed.as_ref();
@@ -150,7 +150,7 @@ fn difference(member: &Member, new: Option<&Observed>) -> Option<Reason> {
     Some(if new.ready && !was(|o| o.ready) { reason::member_ready(&change) } else { change })
 }
 
-/// Only the word of the host's own agent, acting on a plan without the member, lets its row go.
+/// Deletes a retiring member, but only on a report from its own host's agent under a plan that omits the member.
 fn forget_gone(state: &mut State, seen: &Observation, id: MemberId, meta: LogMeta) {
     let Some(member) = state.members.get(&id).filter(|m| m.host == seen.host) else { return };
     let Phase::Retiring { dropped_at: Some(dropped), .. } = member.phase else { return };

@@ -20,14 +20,17 @@ use crate::state::{
     restarted_key,
 };
 
-/// Answers kept per operation.
+/// The number of task results kept per operation.
 const ANSWERS_KEPT: usize = 16;
 
-/// Starts an operation, if no other one holds the service's family.
+/// Starts an operation, unless another one holds the service group.
 ///
-/// A rollback, or a removal, takes the place of an update or a procedure that waits for an operator, and the replacement of a member
-/// that lost its data or its host that of any work on members; whatever an operator asks for takes the place of work that can wait. A
-/// stop takes the place of any work on members.
+/// Some operations supersede the holder:
+///
+/// * A rollback or a removal supersedes a paused update or procedure.
+/// * The replacement of a member that lost its data or its host supersedes paused work on members.
+/// * An operator's request supersedes housekeeping.
+/// * A stop supersedes any work on members.
 pub fn start(
     state: &mut State,
     service: &Name,
@@ -145,7 +148,7 @@ fn takes_place(state: &State, service: &Name, kind: &OperationKind) -> bool {
     ends_it || replaces_lost(state, service, kind)
 }
 
-/// What waits may be waiting for just this member.
+/// Whether it replaces a member that lost its data or its host. A paused operation may be waiting for that very member.
 fn replaces_lost(state: &State, service: &Name, kind: &OperationKind) -> bool {
     let OperationKind::Replace { slot, .. } = kind else { return false };
     state.members_of(service).get(slot).is_some_and(|(_, member)| member.has_lost_data())
@@ -168,7 +171,7 @@ fn hold_failed_update(state: &mut State, id: OperationId) {
     }
 }
 
-/// The platform restarts a slot because its engine asked for it: not a second time at the same revision.
+/// Records an automatic restart that the engine required, so that it is not repeated at the same revision.
 fn note_restart(state: &mut State, service: &Name, kind: &OperationKind, actor: &str) {
     if let (OperationKind::Restart { slot: Some(slot) }, PLATFORM, Some(row)) =
         (kind, actor, state.services.get_mut(service))
@@ -177,7 +180,7 @@ fn note_restart(state: &mut State, service: &Name, kind: &OperationKind, actor: 
     }
 }
 
-/// What an operation does to State at its beginning, and the members that it works through.
+/// Applies an operation's initial changes, and returns the members that it must process.
 fn begin(
     state: &mut State,
     service: &Name,
@@ -250,7 +253,7 @@ fn begin(
     }
 }
 
-/// Removal: marks the whole family, then an operation watches it go.
+/// Marks a service and its children as removed, and starts the operation that waits for their members to go.
 pub fn remove_service(
     state: &mut State,
     service: &Name,
@@ -275,7 +278,7 @@ pub fn remove_service(
     let marks: Vec<(Name, Vec<Act>)> =
         family.into_iter().map(|name| (name, vec![Act::MarkRemoved { destroy }])).collect();
     acts::all(state, &marks, meta)?;
-    // The file in force no longer holds the service: else the next plan would show it as unchanged.
+    // Remove it from the current spec too, or the next plan would show it as unchanged.
     if let Some(platform) = &mut state.platform {
         let mut whole = (*platform.spec).clone();
         if whole.services.remove(service).is_some() {
@@ -382,7 +385,7 @@ pub(super) fn give_task(
     Ok(id)
 }
 
-/// Words of operators that a procedure keeps.
+/// The number of operator confirmations that a procedure keeps.
 const WORDS_MAX: usize = 8;
 
 pub fn steer(
@@ -403,7 +406,7 @@ pub fn steer(
             };
             operation.attempts = 0;
             operation.deadline = None;
-            // The kind judges afresh: old answers may be what it stopped for. What an operator said stays said.
+            // Drop the task results, which may have caused the pause. Keep the operator's confirmations.
             let mut answers = operation.procedure.take().map(|progress| progress.answers).unwrap_or_default();
             answers.retain(|(label, _)| label == OPERATORS_WORD);
             answers.drain(..answers.len().saturating_sub(WORDS_MAX - 1));
@@ -434,7 +437,7 @@ pub fn steer(
     Ok(())
 }
 
-/// Safety: to continue may be an operator's word for what the question says: it counts for no other one.
+/// Resumes an operation only if it still asks `question`. Safety: a confirmation must not apply to another question.
 pub fn answer(
     state: &mut State,
     id: OperationId,

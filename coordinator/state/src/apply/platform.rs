@@ -78,7 +78,7 @@ pub fn apply_spec(
     }
     let unchanged = platform.spec == *spec;
     let before = std::mem::replace(&mut platform.spec, Arc::clone(spec));
-    // A command changes the spec without a file: the last one stays, so that the next plan can tell the difference.
+    // A command that edits the spec has no file. Keep the last one, so that the next plan can show the drift.
     if !yaml.is_empty() {
         platform.yaml = Arc::clone(yaml);
     }

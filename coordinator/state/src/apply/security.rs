@@ -9,7 +9,7 @@ use super::{Refusal, event, reason, refusals, unfit, unknown};
 use crate::state::command::{LogMeta, Rejected};
 use crate::state::{Certificate, CertificateNote, SecretRow, State, TokenRole, TokenRow};
 
-/// Most join tokens that have not expired. A used one counts, too: whoever used it may do so again.
+/// The maximum number of unexpired join tokens. Used ones count too, because their user may retry.
 const TOKENS_MAX: usize = 1_000;
 /// Most secrets.
 const SECRETS_MAX: usize = 10_000;
@@ -47,7 +47,7 @@ pub fn remove_secret(state: &mut State, name: &Name) -> Result<(), Refusal> {
     state.secrets.remove(&declared_secret(name)).map(drop).ok_or_else(|| unknown("secret", name))
 }
 
-/// The next value becomes the present one; the one before is kept until [`forget_previous`].
+/// Makes a secret's next value the current one. The previous value is kept until [`forget_previous`].
 pub fn promote_secret(state: &mut State, service: &Name, name: &str, meta: LogMeta) -> Result<(), Refusal> {
     let own = name.split_once('/').is_some_and(|(owner, _)| owner == service.as_str());
     let next = state.secrets.get(&next_secret(name)).filter(|_| own).cloned();
@@ -61,7 +61,7 @@ pub fn promote_secret(state: &mut State, service: &Name, name: &str, meta: LogMe
     Ok(())
 }
 
-/// The value before the present one is no longer given to anybody.
+/// Deletes a secret's previous value.
 pub fn forget_previous(state: &mut State, name: &str) {
     state.secrets.remove(&previous_secret(name));
 }
@@ -122,7 +122,7 @@ pub fn record_certificate(
     expires: Timestamp,
     meta: LogMeta,
 ) -> Result<(), Refusal> {
-    // An expired certificate may still renew itself for a while; that one was revoked is never forgotten.
+    // Keep expired certificates while they are renewable, and revoked ones permanently.
     state
         .certificates
         .retain(|_, c| c.revoked.is_some() || c.expires.0.saturating_add(RENEWABLE_MS) > meta.at.0);
@@ -139,7 +139,7 @@ pub fn record_certificate(
     Ok(())
 }
 
-/// How long after its end a certificate may renew itself: a year.
+/// How long after its expiry a certificate can be renewed: one year.
 const RENEWABLE_MS: u64 = 365 * 86_400_000;
 
 pub fn revoke(state: &mut State, serial: &str, why: &str, meta: LogMeta) -> Result<(), Refusal> {

@@ -6,7 +6,7 @@ use ipnet::Ipv4Net;
 
 /// Prefix length of a block.
 const BLOCK_PREFIX: u8 = 28;
-/// Addresses at the end of a block that members never get: Docker hands them to containers that are not ours.
+/// The number of addresses at the end of a block that are left to Docker, for containers that Muster does not manage.
 const TAIL: u32 = 4;
 
 /// Prefix length of the blocks of a network.

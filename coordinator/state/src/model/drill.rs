@@ -15,12 +15,12 @@ pub const DRILL_FORMAT: u32 = 1;
 pub const WRITES_PER_SECOND_MIN: u32 = 20;
 /// Most writes per second that a drill may ask for.
 const WRITES_PER_SECOND_MAX: u32 = 1_000;
-/// How long a fault may last that ends by itself.
+/// The minimum duration of a fault that ends automatically.
 const HOLD_LEAST: Millis = Millis::seconds(1);
 /// A daemon that is away for less may not be noticed.
 const HOST_HOLD_LEAST: Millis = Millis::seconds(5);
 const HOLD_MAX: Millis = Millis::seconds(600);
-/// Longest time that a drill may take for any of its spans.
+/// The maximum of `hold`, `warmup` and `observe`.
 const SPAN_MAX: Millis = Millis::seconds(3_600);
 const LOAD_LEAST: Size = Size(64 << 10);
 const LOAD_MAX: Size = Size(16 << 20);
@@ -33,20 +33,20 @@ const PATH_PUNCTUATION: &str = "-._~/?=&%+,:";
 pub struct DrillSpec {
     /// Format of the file, see [`DRILL_FORMAT`].
     pub drill: u32,
-    /// Its name.
+    /// The name of the drill.
     pub name: Name,
-    /// The service that it is done to.
+    /// The service to test.
     pub service: Name,
-    /// The member that it is done to, by role.
+    /// The role of the member that the fault is injected into.
     #[serde(default)]
     pub target: Target,
-    /// What is done.
+    /// The fault to inject.
     pub fault: Fault,
-    /// Who does it.
+    /// Who injects the fault.
     #[serde(default, skip_serializing_if = "Hand::is_agent")]
     pub by: Hand,
-    /// How long it lasts: what was killed is not started again, what was frozen stands still. `0s` = the agent's usual
-    /// rules, for what is killed.
+    /// How long the fault lasts: a killed container is not restarted, and a frozen one stays frozen. With `0s`, a killed
+    /// container follows the normal restart policy.
     #[serde(default = "no_time")]
     pub hold: Span,
     /// Writes per second of the drill's writer.
@@ -55,16 +55,17 @@ pub struct DrillSpec {
     /// For a database: bytes per second that are also written to scratch data, such as `4MiB`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<Size>,
-    /// For an app: the path and query to request through the gateway. Absent = its HTTP probe, or else its route's path.
+    /// For an app: the path and query to request through the gateway. The default is the path of its HTTP probe, or else of
+    /// its route.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// Steady writing before the fault.
+    /// How long the drill writes before it injects the fault.
     #[serde(default = "default_warmup")]
     pub warmup: Span,
     /// Longest time from the fault until the service must be healthy again.
     #[serde(default = "default_observe")]
     pub observe: Span,
-    /// What counts as passed.
+    /// The limits that the drill must meet to pass.
     #[serde(default)]
     pub thresholds: Thresholds,
 }
@@ -82,20 +83,20 @@ const fn default_observe() -> Span {
     Span(Millis::seconds(90))
 }
 
-/// The member that a drill is done to.
+/// The role of the member that a drill targets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
-    /// The one that takes writes.
+    /// The member that accepts writes.
     #[default]
     Leader,
-    /// One that does not.
+    /// A member that does not accept writes.
     Replica,
-    /// The one that acknowledges before the client is answered.
+    /// The synchronous standby, which confirms each write before the client gets its response.
     SyncStandby,
 }
 
-/// What a drill does.
+/// The fault that a drill injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
@@ -103,13 +104,14 @@ pub enum Fault {
     KillContainer,
     /// The containers of all members of the service are killed at once, each by its agent.
     FullOutage,
-    /// The target's container stands still.
+    /// All processes of the target's container are frozen.
     Freeze,
     /// The target's whole host is lost.
     KillHost,
     /// The target's host cannot exchange packets with other hosts and coordinators. Its members keep running.
     Partition,
-    /// The same, but only for the packets that it receives.
+    /// The target's host receives no packets from other hosts and coordinators, but can still send. Its members keep
+    /// running.
     PartitionOneWay,
     /// The Docker daemon of the target's host is stopped.
     StopDocker,
@@ -127,14 +129,14 @@ pub enum Fault {
     LossyNetwork,
 }
 
-/// Who does a fault.
+/// Who injects a drill's fault.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hand {
-    /// The agent of the target's host, which also undoes it.
+    /// The agent of the target's host injects the fault and reverts it.
     #[default]
     Agent,
-    /// Somebody outside, who then says `fault-done`: only for a host's power.
+    /// An operator or a script cuts the host's power, and then reports `fault-done`.
     Outside,
 }
 
@@ -145,11 +147,11 @@ impl Hand {
     }
 }
 
-/// What counts as passed.
+/// The limits that a drill must meet to pass.
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Thresholds {
-    /// Longest time without an acknowledged write.
+    /// The maximum time without an acknowledged write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rto: Option<Span>,
     /// Most acknowledged writes that may be missing afterwards.
@@ -160,7 +162,7 @@ pub struct Thresholds {
 }
 
 impl Fault {
-    /// It is done to a host or its daemons, rather than to containers of one service.
+    /// Whether it targets a host or its daemons, rather than the containers of one service.
     #[must_use]
     pub const fn is_host_fault(self) -> bool {
         !matches!(self, Self::KillContainer | Self::FullOutage | Self::Freeze | Self::HangProcess)
@@ -211,7 +213,7 @@ impl DrillSpec {
         self.fault.is_host_fault() && self.by == Hand::Agent
     }
 
-    /// What is wrong with it; absent = nothing.
+    /// The first validation error, if there is one.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
         self.invalid_field().map(|(_, problem)| problem)
@@ -260,47 +262,47 @@ impl DrillSpec {
     }
 }
 
-/// Where a running drill stands.
+/// The current step of a drill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DrillStep {
-    /// The writer is placed and must write steadily.
+    /// Waits until the writer runs and writes steadily.
     Writer,
-    /// It writes steadily; the fault comes when the warm-up is over.
+    /// Waits for the end of the warm-up.
     WarmUp,
-    /// The agent was told to do the fault.
+    /// The agent has the task to inject the fault.
     Fault,
-    /// Somebody outside must do the fault and say `fault-done`.
+    /// Waits for an external fault, which is reported with `fault-done`.
     AwaitFault,
-    /// The fault is done; waits until the service is healthy, or the time is over.
+    /// Waits until the service is healthy again, or `observe` has elapsed.
     Observe,
-    /// The writer is asked what became of its writes.
+    /// The writer checks which of its writes survived.
     Verify,
     /// The writer is removed; then the drill ends.
     CleanUp,
 }
 
-/// What a running drill knows.
+/// The stored progress of a running drill.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DrillProgress {
     /// The internal service that is its writer.
     pub writer: Option<Name>,
-    /// The member that it is done to.
+    /// The member that the fault is injected into.
     pub target: Option<MemberId>,
     /// That member's host.
     pub target_host: Option<HostId>,
-    /// How often its agent had released it before the fault.
+    /// The target's count of primary role releases before the fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub releases: Option<u32>,
-    /// When the fault was done.
+    /// When the fault was injected.
     pub fault_at: Option<Timestamp>,
     /// When the service was healthy again.
     pub healthy_at: Option<Timestamp>,
-    /// What the writer found.
+    /// The result of the writer's verification.
     pub summary: Option<serde_json::Value>,
     /// Why it failed.
     pub failure: Option<Reason>,
-    /// `fault-done` was said.
+    /// When `fault-done` was received.
     pub fault_said: Option<Timestamp>,
     /// The other services that a host fault affects, and that are measured. Only in state format 3.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

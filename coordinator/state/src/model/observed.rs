@@ -11,43 +11,43 @@ use serde::{Deserialize, Serialize};
 
 use super::findings::Findings;
 
-/// A member's condition as State keeps it: quantised, so that Raft is not flooded.
+/// A member's status in the replicated state. Values are coarse, so that small changes do not flood the Raft log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observed {
-    /// Revision that ran when it was seen; counts only if it is the member's.
+    /// The revision of the observed container, which may differ from the desired one.
     pub revision: Revision,
-    /// `container_hash` that ran.
+    /// The hash of the observed container's definition.
     pub container_hash: String,
     /// Its container runs.
     pub running: bool,
     /// Its stop is confirmed by its agent.
     pub stopped: bool,
-    /// As the engine says: `leader`, `replica`, `sync_standby`, ...
+    /// The role that the engine reports, such as `leader`, `replica` or `sync_standby`.
     pub role: Option<String>,
-    /// Serves as its role asks.
+    /// Whether it serves as its role requires.
     pub ready: bool,
-    /// Has, or nearly has, everything acknowledged.
+    /// Whether it has all, or nearly all, acknowledged writes.
     pub caught_up: bool,
-    /// The write-path probe: absent = not asked of this member.
+    /// The result of the write check; `None` if the member is not checked.
     pub writes: Option<bool>,
     /// The engine's own system id.
     pub system_id: Option<String>,
-    /// Restarts asked for by plan that were carried out.
+    /// The number of requested restarts that have been carried out.
     pub restarts_done: u64,
     /// When its container started, by its host's clock: changes with each start.
     pub started_at: Option<Timestamp>,
     /// Restarts by the agent.
     pub restarts: u32,
-    /// Times that it handed its leading role over after a stop, since its agent began.
+    /// How often the agent has released its primary role after a stop, since the agent started.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub releases: u32,
-    /// The guard that does not let it be stopped now; empty = none, or nobody asked.
+    /// The name of the guard that blocks a requested stop; empty if none does.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub refused: String,
-    /// Why the container that is to follow this one cannot be made; empty = none is to, or it can.
+    /// Why the replacement container cannot be created; empty if it can, or none is due.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub successor: String,
-    /// What else its kind decides on: few, short and quantised.
+    /// Further inputs to the kind's decisions. Keep them few, short and coarse.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub facts: BTreeMap<String, String>,
     /// Short text for operators: why it waits, timeline, lag class. Must not change with every probe.

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use muster_model::observed::TaskOutcome;
 use serde::{Deserialize, Serialize};
 
-/// Label under which a procedure finds that an operator told it to go on, and what it had stopped for then: of all answers
-/// only these are kept.
+/// The label of an operator's confirmation among a procedure's results. Its value identifies the reason for the pause.
+/// Resuming discards all results except these.
 pub const OPERATORS_WORD: &str = "operator";
 
-/// A piece of work, as its kind named it.
+/// Multi-step work that a kind has requested.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Procedure {
     /// Its name, for operators and for the kind: `cold-start`, `forget-node`.
@@ -19,16 +19,16 @@ pub struct Procedure {
     /// It waits until no operation holds the service; otherwise it also runs in the middle of one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_wait: bool,
-    /// What it was decided on; only the kind reads it.
+    /// Its parameters, which only the kind interprets.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub arguments: BTreeMap<String, String>,
 }
 
-/// How far a procedure is.
+/// The stored progress of a procedure.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProcedureProgress {
-    /// Label of the task that was given and not answered yet.
+    /// The label of the task whose result is outstanding.
     pub asked: Option<String>,
-    /// Answers by label, oldest first, bounded.
+    /// The task results by label, oldest first. The list is bounded.
     pub answers: Vec<(String, TaskOutcome)>,
 }

@@ -15,7 +15,7 @@ use super::{DrainChange, JobChange, Rendering, ServiceParent};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Act {
-    /// Adds this service itself: a child, or a drill's writer.
+    /// Creates a service that is not in the spec: a child service, or a drill's writer.
     Create {
         /// Its spec.
         spec: Arc<ServiceSpec>,
@@ -29,26 +29,26 @@ pub enum Act {
         /// The spec.
         spec: Arc<ServiceSpec>,
     },
-    /// Marks the service as on its way out.
+    /// Marks the service as being removed.
     MarkRemoved {
         /// Delete its data.
         destroy: bool,
     },
-    /// Forgets the service; it must have no members.
+    /// Deletes the service's row. It must have no members.
     Forget,
-    /// Forgets the service with all its secrets; it must have no members.
+    /// Deletes the service's row and all its secrets. It must have no members.
     ForgetAll,
     /// Puts a new member into a slot.
     Place {
         /// The slot.
         slot: u32,
-        /// The number that it will get; must be the next one.
+        /// Must equal [`super::State::next_member`].
         member: MemberId,
         /// Its host.
         host: HostId,
         /// Its addresses.
         addresses: Vec<Attachment>,
-        /// Blocks that these need.
+        /// The new blocks that the addresses require.
         blocks: Vec<NewBlock>,
         /// It joins a cluster that exists.
         joins_existing: bool,
@@ -57,13 +57,13 @@ pub enum Act {
     PlaceIncoming {
         /// The slot.
         slot: u32,
-        /// The number that it will get; must be the next one.
+        /// Must equal [`super::State::next_member`].
         member: MemberId,
         /// Its host.
         host: HostId,
         /// Its addresses.
         addresses: Vec<Attachment>,
-        /// Blocks that these need.
+        /// The new blocks that the addresses require.
         blocks: Vec<NewBlock>,
     },
     /// The incoming member takes its slot, and the one that had it becomes outgoing.
@@ -100,7 +100,7 @@ pub enum Act {
     Pend {
         /// The member.
         member: MemberId,
-        /// The rendering; absent = the present one is the newest again.
+        /// `None` clears the pending rendering.
         rendering: Option<Rendering>,
     },
     /// Replaces a member's reserved addresses. Only in state format 4.
@@ -134,12 +134,12 @@ pub enum Act {
         /// Its value.
         value: String,
     },
-    /// The next values of these secrets of the service become the present ones; those before are kept for now.
+    /// Makes the next values of these secrets current, and keeps their previous values.
     PromoteSecrets {
         /// Full names.
         names: Vec<String>,
     },
-    /// The values before the present ones are no longer needed.
+    /// Deletes the previous values of these secrets.
     ForgetPrevious {
         /// Full names of the secrets.
         names: Vec<String>,
@@ -149,17 +149,17 @@ pub enum Act {
         /// The member.
         member: MemberId,
     },
-    /// Its slot is free for another one; it runs on until that one serves.
+    /// Frees the member's slot for a successor. The member keeps running until the successor serves.
     Relieve {
         /// The member.
         member: MemberId,
     },
-    /// The member's peers are to have nothing to do with it any more: it is about to be given up.
+    /// Fences the member off from its peers, before it is abandoned.
     ShutOut {
         /// The member.
         member: MemberId,
     },
-    /// It is not given up, after all.
+    /// Reverts [`Self::ShutOut`].
     LetIn {
         /// The member.
         member: MemberId,
@@ -171,12 +171,12 @@ pub enum Act {
         /// The step.
         change: super::FenceChange,
     },
-    /// The member is stopped without asking its guard, as it was last told to be.
+    /// Skips the guard for the member's most recently ordered stop.
     Unguard {
         /// The member.
         member: MemberId,
     },
-    /// The member is no longer wanted.
+    /// Removes the member from its host's plan.
     Retire {
         /// The member.
         member: MemberId,
@@ -184,7 +184,7 @@ pub enum Act {
         why: String,
         /// Delete its data.
         destroy: bool,
-        /// An operator said that it never comes back.
+        /// An operator confirmed that the member is permanently lost.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         lost: bool,
     },
@@ -222,7 +222,7 @@ pub enum Act {
         /// The member.
         member: MemberId,
     },
-    /// The update to this revision does not begin again by itself; absent = it may.
+    /// Keeps the update to this revision from restarting automatically. `None` lifts the hold.
     Hold {
         /// The revision.
         revision: Option<Revision>,

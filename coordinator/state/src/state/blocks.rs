@@ -1,4 +1,4 @@
-//! The blocks of one network, by their subnet, and found by the host that owns them.
+//! The address blocks of one network, indexed by subnet and by host.
 
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Deref;
@@ -16,11 +16,11 @@ pub struct Block {
     pub first: bool,
 }
 
-/// All blocks of a network. Read as a map; written through its own methods, which keep what it is searched by.
+/// All blocks of a network. It dereferences to a map; changes go through its methods, which maintain the index.
 #[derive(Debug, Clone, Default)]
 pub struct Blocks {
     rows: BTreeMap<Ipv4Net, Block>,
-    /// Each host's blocks, the first one first.
+    /// Each host's blocks, starting with the one that has its gateway.
     by_host: BTreeMap<HostId, Vec<Ipv4Net>>,
 }
 
@@ -31,13 +31,13 @@ impl Blocks {
         self.insert(net, Block { host, first });
     }
 
-    /// Blocks of a host, the first one first.
+    /// A host's blocks, starting with the one that has its gateway.
     #[must_use]
     pub fn of(&self, host: &HostId) -> &[Ipv4Net] {
         self.by_host.get(host).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// A host's blocks are nobody's any more.
+    /// Releases all blocks of a host.
     pub fn free(&mut self, host: &HostId) {
         for net in self.by_host.remove(host).unwrap_or_default() {
             self.rows.remove(&net);
@@ -75,7 +75,7 @@ impl PartialEq for Blocks {
     }
 }
 
-/// On disk it is the rows alone.
+/// Only the rows are stored. The index is rebuilt on load.
 impl Serialize for Blocks {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.rows.serialize(serializer)

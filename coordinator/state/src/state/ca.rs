@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 
-/// Name of the CA's private key among the secrets. The slash at the front keeps it apart from every service's.
+/// The secret name of the CA's private key. The leading slash avoids collisions with the secrets of services.
 pub const CA_KEY: &str = "/ca-key";
 
-/// Who trusts the platform's CAs and has a certificate of the one that signs.
+/// A certificate holder that must switch to the new CA during a rotation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CaFollower {
@@ -22,14 +22,14 @@ pub enum CaFollower {
     Coordinator(u64),
 }
 
-/// The CA that signs, and the one before while it is still trusted.
+/// The signing CA, and the previous one while it is still trusted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CaRow {
     /// Grows with each change of what is trusted.
     pub version: u64,
     /// The certificate of the CA that signs, PEM.
     pub pem: String,
-    /// The certificate by which the CA before vouches for its key, PEM.
+    /// The cross-certificate of its key, signed by the previous CA, as PEM.
     pub vouched: String,
     /// When it took over.
     pub since: Timestamp,
@@ -41,24 +41,24 @@ pub struct CaRow {
 /// A rotation that is under way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CaRotation {
-    /// The certificate of the CA before, PEM; trusted until the end.
+    /// The previous CA's certificate as PEM. It is trusted until the rotation ends.
     pub former: String,
-    /// Who has followed.
+    /// The holders that trust both CAs and have a certificate from the new one.
     pub followed: BTreeSet<CaFollower>,
-    /// Hosts that an operator does not wait for: they must join again.
+    /// The hosts that an operator chose to skip. They must rejoin.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub without: BTreeSet<HostId>,
 }
 
 impl CaRow {
-    /// All that are trusted, PEM; the one that signs first.
+    /// All trusted CA certificates as PEM, the signing one first.
     #[must_use]
     pub fn bundle(&self) -> String {
         let former = self.rotation.as_ref().map_or("", |rotation| rotation.former.as_str());
         [self.pem.as_str(), former].concat()
     }
 
-    /// Tells the CA that signs from every other.
+    /// The fingerprint of the signing CA.
     #[must_use]
     pub fn signer(&self) -> String {
         mark(&self.pem)
@@ -66,7 +66,7 @@ impl CaRow {
 }
 
 impl State {
-    /// Agents and coordinators that have not followed the rotation yet.
+    /// The agents and coordinators that have not switched to the new CA yet.
     #[must_use]
     pub fn ca_waits_for(&self) -> Vec<CaFollower> {
         let Some(rotation) = self.ca.as_ref().and_then(|ca| ca.rotation.as_ref()) else { return Vec::new() };

@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::{Phase, State};
 
-/// Something that must never be so.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation(pub String);
 
@@ -16,7 +16,7 @@ impl fmt::Display for Violation {
 }
 
 impl State {
-    /// What is wrong with this state; empty = nothing.
+    /// Returns all violated invariants.
     #[must_use]
     pub fn check(&self) -> Vec<Violation> {
         let mut found = Vec::new();

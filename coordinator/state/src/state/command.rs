@@ -26,7 +26,7 @@ use crate::state::{
     Step, TokenRole,
 };
 
-/// Where and when an entry was agreed on. Time and ids come in with the entry; `apply` has no clock.
+/// The index and time of a log entry. They come with the entry, because `apply` must be deterministic and reads no clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogMeta {
     /// Position in the log.
@@ -38,22 +38,21 @@ pub struct LogMeta {
 /// One entry of the log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Command {
-    /// Calling program and its number of this call: a repeated call has no second effect.
+    /// The idempotency key: a retried call has no second effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub caller: Option<Caller>,
-    /// Who is named in the audit log; absent = the platform itself, not audited.
+    /// The identity for the audit log. The platform's own commands have none, and are not audited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub actor: Option<String>,
-    /// What is asked.
     pub what: CommandKind,
 }
 
-/// A calling program and its number of the call.
+/// Identifies one call of one client, for deduplication.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
-    /// Random text of the program.
+    /// A random ID of the client process.
     pub client: String,
-    /// A number that it never uses twice.
+    /// A number that the client never reuses.
     pub serial: u64,
 }
 
@@ -71,11 +70,11 @@ impl Command {
     }
 }
 
-/// What can be asked.
+/// The change that a command requests.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CommandKind {
-    /// Makes the platform.
+    /// Creates the platform.
     Init {
         /// Random id.
         id: String,
@@ -84,10 +83,10 @@ pub enum CommandKind {
     },
     /// A host joins, or one that is known joins again with the same key.
     RegisterHost(HostRegistration),
-    /// The same on a platform that was recovered: what a host has that is not known here may be newer than what was recovered, so
-    /// nothing is stopped there before its agent has said what it is.
+    /// Like [`Self::RegisterHost`], on a recovered platform. The host's members may be newer than the recovered state, so
+    /// none is stopped before its agent has reported them.
     RegisterFoundHost(HostRegistration),
-    /// A host's agent began or ceased to beat.
+    /// A host's heartbeats started or stopped.
     HostLiveness {
         /// The host.
         host: HostId,
@@ -117,7 +116,7 @@ pub enum CommandKind {
         /// The agent's run, if it sends heartbeats.
         boot: Option<BootId>,
     },
-    /// What an agent says of its host.
+    /// An agent's report on its host.
     HostFacts {
         /// The host.
         host: HostId,
@@ -125,19 +124,19 @@ pub enum CommandKind {
         boot: BootId,
         /// Size and addresses.
         facts: Arc<HostFacts>,
-        /// Whether its Docker Engine answers, and since when.
+        /// Whether Docker responds, and when that last changed.
         engine: (bool, Timestamp),
-        /// What it complains about.
+        /// The host's problems.
         conditions: Vec<Condition>,
     },
     /// What was found on a host after a recovery and is not in the spec.
     HostInventory {
         /// The host.
         host: HostId,
-        /// Members with their slots; absent = nothing that is not wanted, or an operator gives it up.
+        /// The members with their slots; `None` if there are none, or an operator has abandoned them.
         found: Option<Vec<String>>,
     },
-    /// A service that was found on hosts is a part of the platform again, as it runs.
+    /// Adopts a service that was found on hosts after a recovery, as it runs there.
     AdoptService(Box<Adoption>),
     /// Whether a host takes members.
     SetScheduling {
@@ -145,29 +144,29 @@ pub enum CommandKind {
         host: HostId,
         /// The new state.
         scheduling: Scheduling,
-        /// For maintenance: services that cannot bear its absence may stop.
+        /// For maintenance: accept an outage of the services that cannot tolerate the host's absence.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         outage: bool,
     },
-    /// The members of a host that is being prepared for maintenance are stopped, all at once: every service bears it.
+    /// Stops all members of a host that is entering maintenance, once every service is prepared for its absence.
     RestHost {
         /// The host.
         host: HostId,
         /// The newest [`crate::state::State::fence`] of the services on it when it was decided.
         seen: LogIndex,
     },
-    /// Takes a host off the platform for good. It must be empty, or down with nothing left on it that is wanted.
+    /// Removes a host permanently. It must be empty, or be down and have no active members.
     RemoveHost {
         /// The host.
         host: HostId,
     },
-    /// Makes a spec the desired state. It was validated before; `apply` does not judge it again.
+    /// Makes a spec the desired state. It was validated before it was proposed, and is not validated again.
     ApplySpec {
         /// The spec.
         spec: Arc<PlatformSpec>,
         /// The file as written.
         yaml: Arc<str>,
-        /// The index that the operator's plan was made at; refused if the spec changed since. Absent = not checked.
+        /// The index of the operator's plan. If given, the command is rejected if the spec has changed since.
         at: Option<LogIndex>,
     },
     /// [`Self::ApplySpec`] with the content that images had at the plan. Other content than a service's present pin starts a new
@@ -240,7 +239,7 @@ pub enum CommandKind {
         /// The steps, in order.
         acts: Vec<(Name, Vec<Act>)>,
     },
-    /// What an agent saw of its members: only what changed.
+    /// The changes that an agent observed in its members.
     Observe(Observation),
     /// The leader is about to send this plan to a host.
     PublishPlan {
@@ -252,7 +251,7 @@ pub enum CommandKind {
         hash: String,
         /// Retiring members that its content leaves out.
         dropped: Vec<MemberId>,
-        /// Members of which it says something for the first time.
+        /// The members whose current desired state first appears in this plan. See [`Member::told`].
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         told: Vec<MemberId>,
     },
@@ -262,21 +261,21 @@ pub enum CommandKind {
         service: Name,
         /// What to do.
         kind: OperationKind,
-        /// [`crate::state::State::fence`] when it was decided; absent = an operator's wish, valid on any state.
+        /// [`crate::state::State::fence`] when it was decided; `None` for an operator's request, which is valid on any
+        /// state.
         seen: Option<LogIndex>,
     },
     /// The next step of an operation.
     Advance(Box<Advance>),
-    /// An operator's word to an operation.
+    /// An operator's instruction to an operation.
     SteerOperation {
         /// The operation.
         operation: OperationId,
-        /// The word.
         verb: Verb,
     },
     /// An operator's `continue` to one question; refused once the operation asks another one.
     ///
-    /// An entry of its own: an older program would miss the question, and take an answer that the others refuse.
+    /// It is a separate command, because an older coordinator would ignore a new field and accept what the others reject.
     AnswerOperation {
         /// The operation.
         operation: OperationId,
@@ -289,9 +288,9 @@ pub enum CommandKind {
         name: String,
         /// Sealed bytes, base64.
         sealed: String,
-        /// The version that it replaces: 0 = it must not exist yet.
+        /// The version that it replaces; 0 if the secret must not exist yet.
         replaces: u64,
-        /// What it says, if it is a certificate.
+        /// Its metadata, if it is a certificate.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         certificate: Option<CertificateNote>,
     },
@@ -318,7 +317,7 @@ pub enum CommandKind {
         /// Until when.
         expires: Timestamp,
     },
-    /// Uses up a join token. Of two users exactly one succeeds.
+    /// Consumes a join token. Of two concurrent users, exactly one succeeds.
     UseToken {
         /// Hash of its text, hex.
         hash: String,
@@ -345,13 +344,13 @@ pub enum CommandKind {
         /// Why.
         why: String,
     },
-    /// A new CA signs from now on; it and the one before are trusted.
+    /// Makes a new CA the signing one. The previous CA stays trusted.
     BeginCaRotation(Box<NewCa>),
     /// An agent or a coordinator trusts the present CAs and has a certificate of the one that signs.
     FollowCa {
         /// Who.
         follower: CaFollower,
-        /// Mark of what it trusts, see [`muster_model::ca::mark`].
+        /// The fingerprint of the CAs that it trusts; see [`muster_model::ca::mark`].
         mark: String,
     },
     /// The rotation of the CA does not wait for this host.
@@ -359,7 +358,7 @@ pub enum CommandKind {
         /// The host.
         host: HostId,
     },
-    /// The CA before is no longer trusted.
+    /// Ends the trust in the previous CA.
     FinishCaRotation {
         /// [`crate::state::CaRow::version`] when it was decided.
         version: u64,
@@ -376,16 +375,16 @@ pub enum CommandKind {
         /// The coordinators.
         members: Vec<muster_model::view::CoordinatorView>,
     },
-    /// A coordinator is out of the group for good: its keys do not count any more.
+    /// Revokes the keys of a coordinator that has permanently left the Raft group.
     RemoveCoordinator {
         /// Its number.
         node: u64,
     },
-    /// Removes a service: the one way in which a service goes.
+    /// Removes a service. Omitting it from the spec does not.
     RemoveService {
         /// The service.
         service: Name,
-        /// Delete its data instead of keeping it aside.
+        /// Deletes its data instead of quarantining it.
         destroy: bool,
     },
     /// An operator's request for a backup or a verification.
@@ -435,7 +434,7 @@ pub enum CommandKind {
         /// The job.
         service: Name,
     },
-    /// Takes a network's blocks back from a host without members there.
+    /// Releases a host's blocks in a network where it has no members.
     FreeBlocks {
         /// The network.
         network: Name,
@@ -449,23 +448,23 @@ pub enum CommandKind {
         /// The block.
         block: NewBlock,
     },
-    /// Lifts the brake: hosts that are down now no longer stop replacements.
+    /// Releases the mass-failure hold: hosts that are down now no longer block replacements.
     ReleaseBrake,
-    /// Records something that was refused before it came here.
+    /// Only adds an audit entry, such as for a request that was rejected before it reached the log.
     Audit {
-        /// What, and how it ended.
+        /// The action and its outcome.
         action: String,
     },
 }
 
-/// The CA that takes over.
+/// The new CA of a rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewCa {
     /// Its certificate, PEM.
     pub pem: String,
-    /// The certificate by which the CA before vouches for its key, PEM.
+    /// The cross-certificate of its key, signed by the previous CA, as PEM.
     pub vouched: String,
-    /// The certificate of the CA before, PEM.
+    /// The previous CA's certificate, as PEM.
     pub former: String,
     /// Its sealed key, base64.
     pub sealed: String,
@@ -488,16 +487,16 @@ pub struct HostRegistration {
     pub key_digest: String,
 }
 
-/// A service that was found on hosts after a recovery, with its child services: what its hosts kept of it.
+/// A service and its children, reconstructed from the hosts' recovery copies.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Adoption {
-    /// The one that an operator wrote.
+    /// The top-level service.
     pub service: Name,
-    /// It and its child services.
+    /// The top-level service and its children.
     pub services: BTreeMap<Name, Service>,
     /// Networks that its members join and that are not in the spec.
     pub networks: BTreeMap<Name, NetworkSpec>,
-    /// Blocks that its members' addresses are in and that their hosts do not have here.
+    /// The blocks of its members' addresses that the recovered state has not assigned to their hosts.
     pub blocks: Vec<(HostId, NewBlock)>,
     /// Their members.
     pub members: BTreeMap<MemberId, Member>,
@@ -508,7 +507,7 @@ pub struct Adoption {
     pub declared: BTreeMap<Name, muster_model::spec::SecretSpec>,
 }
 
-/// What an agent saw of its members.
+/// An agent's observations of its members.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Observation {
     /// The host.
@@ -521,11 +520,11 @@ pub struct Observation {
     pub members: Vec<(MemberId, Option<Observed>)>,
     /// Retiring members of which nothing is left on the host.
     pub gone: Vec<MemberId>,
-    /// Answers to tasks.
+    /// The results of tasks.
     pub answers: Vec<TaskAnswer>,
 }
 
-/// A block that a placement needs beside those the host has.
+/// An additional address block that a host needs for a placement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewBlock {
     /// The network.
@@ -534,15 +533,14 @@ pub struct NewBlock {
     pub net: Ipv4Net,
 }
 
-/// An operator's word to an operation.
+/// An operator's instruction to an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verb {
-    /// Try again.
+    /// Resumes a paused operation.
     Continue,
-    /// End it.
     Cancel,
-    /// The fault of a drill was done from outside.
+    /// Reports that a drill's external fault was injected.
     FaultDone,
 }
 
@@ -551,7 +549,7 @@ pub enum Verb {
 pub struct TaskDraft {
     /// The member.
     pub member: MemberId,
-    /// Must hold immediately before.
+    /// Must pass immediately before the task.
     pub guard: Option<Guard>,
     /// What is done.
     pub what: TaskKind,
@@ -559,7 +557,7 @@ pub struct TaskDraft {
     pub timeout_ms: u64,
 }
 
-/// The next step of an operation, with everything that it does to State at once.
+/// An operation's next step, with all changes that are applied atomically with it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Advance {
     /// The operation.
@@ -568,37 +566,37 @@ pub struct Advance {
     pub epoch: u64,
     /// [`crate::state::State::fence`] of its service when this was decided.
     pub seen: LogIndex,
-    /// The new step; absent = the same.
+    /// The new step, if it changes.
     pub step: Option<Step>,
     /// When that step counts as failed.
     pub deadline: Option<Timestamp>,
-    /// Tries of that step so far.
+    /// The number of attempts at that step so far.
     pub attempts: u32,
-    /// [`crate::state::Operation::todo`]; absent = the same.
+    /// The new [`crate::state::Operation::todo`], if it changes.
     pub todo: Option<Vec<MemberId>>,
     /// What it does or waits for now.
     pub status: Reason,
     /// A line for its log and the history.
     pub note: Option<Reason>,
-    /// It waits for an operator.
+    /// Set to pause the operation.
     pub needs_operator: Option<NeedsOperator>,
-    /// Progress of a drill; absent = the same.
+    /// The drill's progress, if it changes.
     pub drill: Option<Box<DrillProgress>>,
-    /// Progress of a procedure; absent = the same.
+    /// The procedure's progress, if it changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub procedure: Option<Box<ProcedureProgress>>,
     /// Its result.
     pub result: Option<serde_json::Value>,
-    /// It ends.
+    /// Set to end the operation.
     pub outcome: Option<Outcome>,
     /// Steps on services.
     pub acts: Vec<(Name, Vec<Act>)>,
-    /// A new task. Older ones of the operation are taken back.
+    /// A new task. The operation's earlier tasks are withdrawn.
     pub task: Option<TaskDraft>,
     /// Given at the same time as `task`, to other members.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub more_tasks: Vec<TaskDraft>,
-    /// Outstanding and answered tasks are taken back.
+    /// Withdraws the operation's pending and completed tasks.
     pub clear_tasks: bool,
 }
 

@@ -5,8 +5,8 @@ use serde::Deserialize;
 use crate::state::State;
 use crate::state::command::{Command, CommandKind};
 
-/// Every format ever written, with what changed. Append only; each has a fixture under `fixtures/`. A new one is due whenever
-/// a program without the change would read what is stored, and miss something.
+/// Every format and what it added. Append only; each has a fixture under `fixtures/`. Add one whenever an older version
+/// would read the stored data without error but miss part of it.
 pub const HISTORY: &[(u32, &str)] = &[
     (1, "first"),
     (2, "hosts at rest, a new CA, members that are shut out"),
@@ -50,7 +50,7 @@ pub enum FormatError {
         /// The format found.
         found: u32,
     },
-    /// Not what it should be.
+    /// The bytes are malformed.
     #[error("stored {what} cannot be read")]
     Unreadable {
         /// `state` or `command`.
@@ -61,11 +61,11 @@ pub enum FormatError {
     },
 }
 
-/// Refuses what a newer version wrote, whatever it says.
+/// Rejects a newer format before the content is parsed.
 fn check(what: &'static str, bytes: &[u8]) -> Result<(), FormatError> {
     #[derive(Deserialize)]
     struct Head {
-        /// Entries that every format has do not say it.
+        /// Omitted in entries that all formats share.
         #[serde(default)]
         format: u32,
     }
@@ -77,7 +77,7 @@ fn check(what: &'static str, bytes: &[u8]) -> Result<(), FormatError> {
     Ok(())
 }
 
-/// Bytes of a snapshot.
+/// Serializes the state for a snapshot.
 #[must_use]
 pub fn encode_state(state: &State) -> Vec<u8> {
     serde_json::to_vec(state).expect("plain data always has a JSON form")
@@ -91,7 +91,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<State, FormatError> {
     Ok(State { format: state.format.max(BASE_FORMAT), ..state })
 }
 
-/// Bytes of an entry. One that programs of an earlier format would misunderstand must say so, as `format`.
+/// Serializes a log entry. One that an older version would misread must carry a `format` field.
 #[must_use]
 pub fn encode_command(command: &Command) -> Vec<u8> {
     let mut bytes = serde_json::to_vec(command).expect("plain data always has a JSON form");

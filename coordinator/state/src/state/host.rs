@@ -10,11 +10,11 @@ use muster_model::time::{Millis, Timestamp};
 use muster_model::view::Scheduling;
 use serde::{Deserialize, Serialize};
 
-/// Whether a host's agent beats, as agreed by the coordinators. *Suspect* is known to the leader only.
+/// The replicated liveness of a host. The intermediate state *suspect* exists only on the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Liveness {
-    /// It beats.
+    /// Its agent sends heartbeats.
     Up,
     /// Silent for longer than the preset, never heard of, or [`Impaired`].
     Down,
@@ -57,9 +57,8 @@ pub struct Host {
     pub key_digest: String,
     /// Its address in the mesh, fixed.
     pub mesh_address: Ipv4Addr,
-    /// Written by liveness transitions.
     pub liveness: Liveness,
-    /// Since when it is so.
+    /// When `liveness` last changed.
     pub since: Timestamp,
     /// It is up after an unplanned outage, as opposed to after joining or maintenance.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -76,11 +75,11 @@ pub struct Host {
     /// Set while it is down because of a disk or network fault. Only in state format 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impaired: Option<Impaired>,
-    /// The agent's run; absent = never connected.
+    /// The agent's current run; `None` if it never connected.
     pub boot: Option<BootId>,
     /// Written by operators.
     pub scheduling: Scheduling,
-    /// In maintenance: services that cannot bear its absence are stopped all the same, on the operator's word.
+    /// In maintenance: the operator accepted an outage of the services that cannot tolerate its absence.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outage_accepted: bool,
     /// In maintenance: its plan stops every member. Written by `RestHost`, ended with the maintenance.
@@ -88,16 +87,16 @@ pub struct Host {
     pub resting: bool,
     /// Written by reports.
     pub facts: Arc<HostFacts>,
-    /// Whether its Docker Engine answers, and since when that is so.
+    /// Whether Docker responds, and when that last changed.
     pub engine: (bool, Timestamp),
-    /// What its agent complains about.
+    /// The problems that its agent reports.
     pub conditions: Vec<Condition>,
-    /// Counter of the published plan; 0 = none yet.
+    /// The counter of the last published plan; 0 before the first.
     pub plan_counter: u64,
     /// Hash of the published plan's content.
     pub plan_hash: String,
-    /// After a recovery, until it is known what its agent has: what was found there and is not in the spec. While it is
-    /// set, the host's plans stop and remove nothing.
+    /// After a recovery: the members found on the host that are not in the spec. While this is set, the host's plans stop
+    /// and remove nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inventory: Option<Vec<String>>,
     /// Last entry that changed this row.
@@ -114,7 +113,6 @@ impl Host {
         self.returned && now.since(self.since) < Self::STABLE_AFTER
     }
 
-    /// Its agent beats.
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.liveness == Liveness::Up
@@ -126,13 +124,13 @@ impl Host {
         self.is_up() || self.impaired.is_some()
     }
 
-    /// Its members can be counted on: its agent beats, and they are not stopped for maintenance.
+    /// Whether its members can serve: it is up, and they are not stopped for maintenance.
     #[must_use]
     pub fn works(&self) -> bool {
         self.is_up() && !self.resting
     }
 
-    /// An operator has it in hand: what is silent on it is not replaced.
+    /// Whether it is in maintenance, during which its unresponsive members are not replaced.
     #[must_use]
     pub fn is_in_maintenance(&self) -> bool {
         self.scheduling == Scheduling::Maintenance

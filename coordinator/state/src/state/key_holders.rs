@@ -7,7 +7,7 @@ use muster_model::view::OperatorView;
 
 use crate::state::{Certificate, State};
 
-/// Roles of people.
+/// The roles of context files, as opposed to those of agents and coordinators.
 const OPERATORS: [&str; 4] = ["admin", "operator", "viewer", "deployer"];
 /// Characters of a key's digest that are shown.
 const KEY_SHOWN: usize = 16;
@@ -50,26 +50,26 @@ pub fn operators(state: &State) -> Vec<OperatorView> {
     all
 }
 
-/// One serial for each key of an operator that is not revoked; absent = nobody of this name ever had one.
+/// One certificate serial for each unrevoked key of an operator; `None` if no certificate has that name.
 #[must_use]
 pub fn of_operator(state: &State, name: &Name) -> Option<Vec<String>> {
     keys_of(state, |role, id| OPERATORS.contains(&role) && id == name.as_str())
 }
 
-/// The same for the agent of a host.
+/// Like [`of_operator`], for the agent of a host.
 #[must_use]
 pub fn of_host(state: &State, host: &HostId) -> Option<Vec<String>> {
     keys_of(state, |role, id| role == "agent" && id == host.as_str())
 }
 
-/// The same for a coordinator.
+/// Like [`of_operator`], for a coordinator.
 #[must_use]
 pub fn of_coordinator(state: &State, node: u64) -> Option<Vec<String>> {
     let node = node.to_string();
     keys_of(state, |role, id| role == "coordinator" && id == node)
 }
 
-/// Revocation counts for the key: one certificate of each is enough.
+/// Returns one serial per unrevoked key, because revoking any certificate revokes its key.
 fn keys_of(state: &State, is_theirs: impl Fn(&str, &str) -> bool) -> Option<Vec<String>> {
     let theirs = |row: &Certificate| holder(row).is_some_and(|(role, id)| is_theirs(role, id));
     let mut keys: BTreeMap<&str, (bool, &str)> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! A member's row: what must be, and what was seen, each with one writer.
+//! A member's row: its desired and its observed state. Each field has one writer.
 
 use std::sync::Arc;
 
@@ -19,12 +19,12 @@ pub struct Rendering {
     pub inputs: String,
     /// [`Rendered::container_hash`].
     pub container_hash: String,
-    /// Hash of the whole result, so that plans are compared without writing it out again and again.
+    /// The hash of `rendered` and `guard`, so that plans can be compared without serializing them.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hash: String,
     /// The result.
     pub rendered: Arc<Rendered>,
-    /// Must hold immediately before the member is stopped for a restart or for a new container.
+    /// Must pass immediately before the member is stopped for a restart or a new container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guard: Option<Arc<Guard>>,
     /// The addresses that the member gets when this takes effect; empty if it keeps its own. Only in state format 4.
@@ -33,13 +33,13 @@ pub struct Rendering {
 }
 
 impl Rendering {
-    /// Hash of the whole result; what was stored without one is written out.
+    /// The stored hash, or a computed one for a rendering that was stored without it.
     #[must_use]
     pub fn content_hash(&self) -> String {
         if self.hash.is_empty() { Self::hash(&self.rendered, None) } else { self.hash.clone() }
     }
 
-    /// Hash of a whole result.
+    /// The hash of a container definition and its guard.
     #[must_use]
     pub fn hash(rendered: &Rendered, guard: Option<&Guard>) -> String {
         match guard {
@@ -49,7 +49,7 @@ impl Rendering {
     }
 }
 
-/// Where a member is in its life.
+/// A member's lifecycle phase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
@@ -57,9 +57,9 @@ pub enum Phase {
     Active,
     /// Starts beside the member in its slot, and takes the slot once it is ready. Only in state format 3.
     Incoming,
-    /// Another one was given its slot. It runs on until that one serves.
+    /// A successor has its slot. It keeps running until the successor serves.
     Outgoing,
-    /// No longer wanted; its row stays until its host's own agent confirmed that the container is gone.
+    /// Being removed. Its row stays until its host's agent confirms that the container is gone.
     Retiring {
         /// Since when.
         since: Timestamp,
@@ -67,7 +67,7 @@ pub enum Phase {
         destroy: bool,
         /// Counter of the first plan that leaves it out; written by `PublishPlan`.
         dropped_at: Option<u64>,
-        /// An operator said that it never comes back: its slot is free although its stop is not confirmed.
+        /// An operator confirmed that it is permanently lost, which frees its slot without a confirmed stop.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         lost: bool,
     },
@@ -102,12 +102,12 @@ pub enum DrainChange {
 /// One start of a member's container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
-    /// When, by its host's clock, which may be wrong: tells it from other starts, and nothing else.
+    /// The start time by the host's clock, which may be wrong. Used only to distinguish starts.
     pub host_time: Timestamp,
     /// When it was first seen.
     pub first_seen: Timestamp,
-    /// Whoever has just begun to lead counts from here for how long it has run. Never stored, see
-    /// `observe::liveness::seen_since` in `muster-core`.
+    /// The earliest time from which a new leader counts the uptime, because earlier leaders' clocks may differ from its own.
+    /// Never stored; see `observe::liveness` in `muster-core`.
     #[serde(skip)]
     pub counts_from: Timestamp,
 }
@@ -117,7 +117,7 @@ pub struct Start {
 pub struct Member {
     /// Its slot.
     pub slot: Slot,
-    /// Its host, for life.
+    /// Its host, which never changes.
     pub host: HostId,
     /// Its addresses, the first one for probes.
     pub addresses: Vec<Attachment>,
@@ -126,29 +126,27 @@ pub struct Member {
     pub reserved: Vec<Attachment>,
     /// It joins a cluster that was formed before it was placed.
     pub joins_existing: bool,
-    /// Active or retiring.
     pub phase: Phase,
-    /// What its host plan says. Written by `Render` and `Adopt`.
+    /// The rendering in its host's plan. Written by `Render` and `Adopt`.
     pub rendering: Option<Rendering>,
     /// The newest rendering, which needs a new container and waits for its turn in an operation.
     pub pending: Option<Rendering>,
-    /// Its host plan says *run*.
+    /// Whether its host's plan requires it to run.
     pub started: bool,
     /// An operation stopped it; nothing starts it before that operation says so or ends.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub parked: bool,
-    /// Since when its peers are to have nothing to do with it, because it is about to be given up; they never do again once
-    /// it is.
+    /// When it was fenced off from its peers in order to be abandoned. Once it is abandoned, the fence is permanent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shut_out: Option<Timestamp>,
-    /// Its guard is not asked before the stop that it was last told: it has served nothing for long, or takes a quorum away on
-    /// purpose.
+    /// Whether its most recently ordered stop skips the guard: it has not served for a long time, or the stop is meant to
+    /// break a quorum.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unguarded: bool,
     /// It is leaving the gateways, or has left them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<Drain>,
-    /// Restarts asked for so far.
+    /// The number of requested restarts.
     pub restarts: u64,
     /// It was seen running with data: an empty directory is a loss from now on.
     pub has_data: bool,
@@ -167,7 +165,7 @@ pub struct Member {
     /// The copy of its volumes on another host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<Box<super::VolumeCopy>>,
-    /// What was seen last in the present boot of its host; absent = unknown.
+    /// Its last observed status during the current run of its host's agent; `None` if unknown.
     pub observed: Option<Observed>,
     /// While its host is down, or from state format 4 on while it does not respond: the last observation, if that showed a
     /// running primary. Absent in state format 2.
@@ -175,14 +173,14 @@ pub struct Member {
     pub last_primary: Option<Box<Observed>>,
     /// When `observed` last changed.
     pub observed_at: Timestamp,
-    /// The last start that was seen, also in an earlier boot; absent = none since this is kept.
+    /// Its last observed start, which survives restarts of the agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_start: Option<Start>,
-    /// Counter of the plan that its agent acted on then.
+    /// The counter of the plan that its agent was executing at the last observation.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub seen_under: u64,
-    /// Counter of the first plan that says of it what is said now; absent = none was published yet, or it is not known.
-    /// Written by `PublishPlan`.
+    /// The counter of the first plan with its current desired state; `None` if that is unpublished or unknown. Written by
+    /// `PublishPlan`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub told: Option<u64>,
     /// When it was placed.
@@ -190,7 +188,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// One that has just been given its slot and its host: nothing of it was made yet.
+    /// A newly placed member, without addresses or a rendering.
     #[must_use]
     pub const fn placed(slot: Slot, host: HostId, joins_existing: bool, at: Timestamp) -> Self {
         Self {
@@ -251,8 +249,8 @@ impl Member {
         matches!(self.phase, Phase::Active | Phase::Incoming | Phase::Outgoing)
     }
 
-    /// What was seen, if it belongs to what must run now: the present container, after the last restart asked for; or the one
-    /// before, as long as its agent does not stop that.
+    /// The observation, if it is of the desired container after the last requested restart, or of the previous container
+    /// while a guard blocks its stop.
     #[must_use]
     pub fn seen(&self) -> Option<&Observed> {
         let rendering = self.rendering.as_ref()?;
@@ -262,30 +260,30 @@ impl Member {
         })
     }
 
-    /// What was seen was seen by an agent that acted on what is asked of it now, or on something newer.
+    /// Whether the observation was made under a plan that has the member's current desired state.
     ///
-    /// Safety: without this, a container that had ended by itself just before its stop was ordered would confirm that
-    /// order, although its agent, which does not know of it yet, starts it again.
+    /// Safety: otherwise a container that exited just before a stop was ordered would confirm that stop, although its agent,
+    /// which does not have the order yet, restarts it.
     #[must_use]
     pub fn obeys(&self) -> bool {
         self.observed.is_some() && self.told.is_some_and(|told| self.seen_under >= told)
     }
 
-    /// Its agent stands by it that nothing of it runs, and that nothing will be started: also if no container is there at
-    /// all, which has no revision to be of.
+    /// Whether its agent confirms that it is stopped and will not be started. Unlike [`Self::seen`], this also works if
+    /// there is no container.
     #[must_use]
     pub fn is_halted(&self) -> bool {
         let rests = self.observed.as_ref().is_some_and(|seen| seen.stopped && !seen.running);
         !self.started && rests && self.obeys()
     }
 
-    /// Of a host that rests: its agent, knowing that, said that nothing of it runs.
+    /// For a host in maintenance: whether its agent has the plan for that, and confirms that the member is stopped.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         self.obeys() && self.observed.as_ref().is_some_and(|seen| seen.stopped && !seen.running)
     }
 
-    /// It is to run, and its agent has no container of it and says why it makes none.
+    /// Whether it should run, but its agent reports that it cannot create the container.
     #[must_use]
     pub fn is_missing(&self) -> bool {
         let refused = |seen: &Observed| seen.container_hash.is_empty() && !seen.running && !seen.stopped;
@@ -294,14 +292,14 @@ impl Member {
             && self.observed.as_ref().is_some_and(|seen| refused(seen) && !seen.detail.is_empty())
     }
 
-    /// Its data directory is empty or gone although it had data: what it had is lost, and nothing is lost with it any more.
+    /// Whether it had data and its data directory is now empty or missing. Replacing it loses nothing more.
     #[must_use]
     pub fn has_lost_data(&self) -> bool {
         let lost = |seen: &Observed| !seen.running && !seen.stopped && seen.has(MemberFlag::VolumeLost);
         self.started && self.obeys() && self.observed.as_ref().is_some_and(lost)
     }
 
-    /// What it runs and what serves is an earlier container: its agent says why it cannot make the present one.
+    /// Whether its previous container still serves, because the agent cannot create the desired one.
     #[must_use]
     pub fn is_kept(&self) -> bool {
         let serves = |seen: &Observed| seen.running && seen.ready && !seen.successor.is_empty();
@@ -314,7 +312,7 @@ impl Member {
         self.observed.as_ref().map(|seen| seen.refused.as_str()).filter(|guard| !guard.is_empty())
     }
 
-    /// Its container name, for messages.
+    /// Its slot and ID, for messages.
     #[must_use]
     pub fn title(&self, id: MemberId) -> String {
         format!("{} (member {id})", self.slot)

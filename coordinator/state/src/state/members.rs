@@ -1,4 +1,4 @@
-//! The members by their number, found by service and by host without a walk over all of them.
+//! The table of members, indexed by ID, by service and by host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
@@ -20,7 +20,7 @@ pub struct Members {
 }
 
 impl Members {
-    /// Adds a member, in place of the one of this number.
+    /// Inserts a member, replacing any with the same ID.
     pub fn insert(&mut self, id: MemberId, member: Member) {
         self.remove(id);
         self.by_service.entry(member.slot.service.clone()).or_default().insert(id);
@@ -28,7 +28,6 @@ impl Members {
         self.rows.insert(id, Arc::new(member));
     }
 
-    /// Takes a member out.
     pub fn remove(&mut self, id: MemberId) -> Option<Member> {
         let member = self.rows.remove(&id)?;
         forget(&mut self.by_service, &member.slot.service, id);
@@ -36,7 +35,7 @@ impl Members {
         Some(Arc::unwrap_or_clone(member))
     }
 
-    /// Takes out everybody for whom it does not hold.
+    /// Keeps only the members for which `wanted` returns true.
     pub fn retain(&mut self, mut wanted: impl FnMut(MemberId, &Member) -> bool) {
         let out: Vec<MemberId> =
             self.rows.iter().filter(|(id, row)| !wanted(**id, row)).map(|(id, _)| *id).collect();
@@ -45,61 +44,53 @@ impl Members {
         }
     }
 
-    /// A row to be changed.
     pub fn get_mut(&mut self, id: MemberId) -> Option<&mut Member> {
         self.rows.get_mut(&id).map(Arc::make_mut)
     }
 
-    /// All rows, to be changed.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Member> {
         self.rows.values_mut().map(Arc::make_mut)
     }
 
-    /// The row of this number.
     #[must_use]
     pub fn get(&self, id: &MemberId) -> Option<&Member> {
         self.rows.get(id).map(Arc::as_ref)
     }
 
-    /// Whether there is one.
     #[must_use]
     pub fn contains_key(&self, id: &MemberId) -> bool {
         self.rows.contains_key(id)
     }
 
-    /// All of them, the oldest first.
+    /// Iterates in order of ID, which is the order of creation.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&MemberId, &Member)> + Clone {
         self.rows.iter().map(|(id, row)| (id, row.as_ref()))
     }
 
-    /// Their numbers.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &MemberId> + Clone {
         self.rows.keys()
     }
 
-    /// Their rows.
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &Member> + Clone {
         self.rows.values().map(Arc::as_ref)
     }
 
-    /// How many there are.
     #[must_use]
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether there is none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// Those of a service, whatever their phase.
+    /// The members of a service, in any phase.
     pub fn of(&self, service: &Name) -> impl Iterator<Item = (MemberId, &Member)> {
         self.found(self.by_service.get(service))
     }
 
-    /// Those on a host, whatever their phase.
+    /// The members on a host, in any phase.
     pub fn on(&self, host: &HostId) -> impl Iterator<Item = (MemberId, &Member)> {
         self.found(self.by_host.get(host))
     }
@@ -109,7 +100,7 @@ impl Members {
         rows.filter_map(|(id, row)| Some((id, row?)))
     }
 
-    /// What it is searched by fits the rows.
+    /// Whether the indexes match the rows.
     #[must_use]
     pub(super) fn is_consistent(&self) -> bool {
         let found = |service: &Name| self.by_service.get(service);
@@ -154,7 +145,7 @@ impl FromIterator<(MemberId, Member)> for Members {
     }
 }
 
-/// On disk it is the rows alone.
+/// Only the rows are stored. The indexes are rebuilt on load.
 impl Serialize for Members {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.rows.serialize(serializer)

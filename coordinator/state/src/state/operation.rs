@@ -1,4 +1,4 @@
-//! Operations: everything that takes longer than one step, with its whole progress, so that a new leader goes on.
+//! Multi-step operations. Their progress is replicated, so that a new leader can resume them.
 
 use muster_model::compat;
 use muster_model::ids::{HostId, LogIndex, MemberId, Name, OperationId, Revision, TaskId};
@@ -13,46 +13,46 @@ use crate::model::drill::{DrillProgress, DrillSpec, DrillStep};
 use crate::model::procedure::{Procedure, ProcedureProgress};
 use crate::model::rollback::Scope;
 
-/// Tries of one step before an operator is asked.
+/// The number of attempts at one step before the operation pauses for an operator.
 pub const ATTEMPTS_MAX: u32 = 5;
-/// Ended operations kept.
+/// The number of operations beyond which the oldest ended ones are deleted.
 pub const OPERATIONS_KEPT: usize = 100;
 /// The key of [`Operation::result`] under which the failure of a member is kept. A drill's report has a `failure` of its own.
 pub const FAILURE_KEY: &str = "member_failure";
 /// Lines kept of an operation's log.
 const LOG_KEPT: usize = 200;
 
-/// What an operation does, with what it was asked for.
+/// The type of an operation, with its parameters.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationKind {
     /// Brings every member to the newest revision, one after the other.
     Update,
-    /// The same, after the previous spec was made the newest revision. Never undone by itself.
+    /// Makes the previous spec the newest revision and rolls it out. It is never rolled back automatically.
     Rollback,
-    /// The same, past revisions that no member ever served as.
+    /// Like [`Self::Rollback`], to a given revision, for example to skip revisions that never served.
     RollbackTo {
         /// The revision whose spec becomes the newest one.
         revision: Revision,
-        /// How much of it.
+        /// The part of that spec to restore.
         #[serde(default, skip_serializing_if = "Scope::is_default")]
         scope: Scope,
     },
-    /// Moves the leading role.
+    /// Moves the primary role to another member.
     Switchover {
-        /// The slot to lead; absent = the best.
+        /// The slot of the new primary; `None` for the best candidate.
         to: Option<u32>,
     },
     /// Restarts members, one after the other.
     Restart {
-        /// The only slot; absent = all.
+        /// The slot to restart; `None` for all.
         slot: Option<u32>,
     },
     /// Puts a new member into a slot, on another host if one fits.
     Replace {
         /// The slot.
         slot: u32,
-        /// An operator said that the old member never comes back: its confirmed stop is not waited for.
+        /// An operator confirmed that the old member is permanently lost, so its stop need not be confirmed.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         confirm_lost: bool,
     },
@@ -71,7 +71,7 @@ pub enum OperationKind {
     },
     /// Retires all members and forgets the service.
     Remove,
-    /// A fault with measured effect.
+    /// Injects a fault and measures its effect.
     Drill(Box<DrillSpec>),
     /// Work that the service's kind carries out step by step.
     Procedure(Procedure),
@@ -117,11 +117,11 @@ impl OperationKind {
     }
 }
 
-/// Where an operation stands.
+/// The current step of an operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
-    /// Looks for the next thing to do.
+    /// Selects the next action.
     Choose,
     /// Waits until a member that was stopped and started again serves, and stays so for the soak time.
     Settle {
@@ -161,11 +161,11 @@ pub enum Step {
         /// The revision that it runs for.
         revision: Revision,
     },
-    /// Waits for the leading role to move: for the task's answer, then for the role to be seen.
+    /// Waits for a switchover: first for the task's result, then until the new primary is observed.
     Switching {
-        /// The slot that leads, or led.
+        /// The slot of the old primary.
         from: Option<u32>,
-        /// The slot that shall lead; absent = any other.
+        /// The slot of the new primary; `None` for any other.
         to: Option<u32>,
     },
     /// Waits until the members of a removed service are gone.
@@ -176,7 +176,7 @@ pub enum Step {
     Drill(DrillStep),
     /// Work of a kind, on its own or in the middle of another operation.
     Procedure {
-        /// The service of the family that it is done to.
+        /// The service of the group that it acts on.
         service: Name,
         /// What is done.
         procedure: Procedure,
@@ -184,7 +184,7 @@ pub enum Step {
         then: Box<Self>,
         /// The deadline of that step.
         until: Option<Timestamp>,
-        /// What the operation waited for an operator for, and waits for again afterwards.
+        /// The pause that the procedure interrupted, which is restored afterwards.
         paused: Option<NeedsOperator>,
     },
 }
@@ -193,13 +193,11 @@ pub enum Step {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// Well.
     Done,
-    /// Badly; the log says why.
     Failed,
-    /// By an operator.
+    /// Cancelled by an operator, or superseded by another operation.
     Cancelled,
-    /// It undid itself.
+    /// Rolled back automatically.
     RolledBack,
 }
 
@@ -208,7 +206,7 @@ pub enum Outcome {
 pub struct NeedsOperator {
     /// What is wrong, naming the member and what it waits for.
     pub reason: Reason,
-    /// What to do.
+    /// The hint for the operator.
     pub remedy: String,
     /// [`Signal::StepFailed`] or [`Signal::NeedsConfirmation`]. Read it through [`Self::signal`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -229,34 +227,33 @@ impl NeedsOperator {
 /// One operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Operation {
-    /// The service that it holds, with its family.
+    /// The service whose group it holds exclusively.
     pub service: Name,
     /// What it does.
     pub kind: OperationKind,
     /// Grows with each advance; an advance decided on an older one is refused.
     pub epoch: u64,
-    /// Where it stands.
     pub step: Step,
     /// When this step began.
     pub step_since: Timestamp,
-    /// Members still to be restarted, or to be replaced, in order; of an update, the last one that it gave a newer revision.
+    /// The members still to be restarted or replaced, in order. For an update, the member that was updated last.
     pub todo: Vec<MemberId>,
-    /// Answers of its tasks, oldest first.
+    /// The results of its tasks, oldest first.
     pub answers: Vec<(TaskId, TaskOutcome)>,
-    /// Tries of this step so far.
+    /// The number of attempts at this step so far.
     pub attempts: u32,
-    /// When this step counts as failed; while an operator is asked, when an agent looks again.
+    /// When this step times out. While the operation is paused, when an agent repeats its check.
     pub deadline: Option<Timestamp>,
-    /// An operator asked to end it.
+    /// Whether an operator requested its cancellation.
     pub cancel: bool,
-    /// It waits for an operator.
+    /// Set while it is paused.
     pub needs_operator: Option<NeedsOperator>,
     /// Progress of a drill.
     pub drill: Option<Box<DrillProgress>>,
     /// Progress of the procedure that runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub procedure: Option<Box<ProcedureProgress>>,
-    /// Who started it; `muster` = the platform itself.
+    /// Who started it; `muster` if it started automatically.
     pub actor: String,
     /// When it began.
     pub started: Timestamp,
@@ -271,7 +268,7 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// The word for operators.
+    /// The state that operators are shown.
     #[must_use]
     pub const fn state(&self) -> OperationState {
         match (&self.outcome, &self.needs_operator) {
@@ -284,7 +281,7 @@ impl Operation {
         }
     }
 
-    /// Work that the platform does when nobody wants anything else, and that may be left at any step.
+    /// Whether it is background work, which can be abandoned at any step in favour of an operator's request.
     #[must_use]
     pub const fn is_housekeeping(&self) -> bool {
         matches!(&self.kind, OperationKind::Procedure(procedure) if procedure.can_wait)
@@ -321,7 +318,7 @@ pub struct TaskRow {
     pub task: Task,
     /// Whose it is; absent for the task of a fence or of a [`super::StatementCleanup`].
     pub operation: Option<OperationId>,
-    /// The answer, once it came.
+    /// The result and its time, once the agent has reported it.
     pub answer: Option<(Timestamp, TaskOutcome)>,
 }
 

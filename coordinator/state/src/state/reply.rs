@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 use muster_model::ids::{LogIndex, Name, OperationId};
 use serde::{Deserialize, Serialize};
 
-/// What a command did.
+/// The result of an applied command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
-    /// The entry that did it.
+    /// The index of the command's log entry.
     pub index: LogIndex,
     /// The operation that it created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -22,20 +22,20 @@ pub struct Reply {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Rejected {
-    /// The state that it was decided on is no longer the present one. Decide again.
+    /// The state has changed since the command was decided. The caller must decide again.
     #[error("{about} changed at log index {now}, after it was read at {seen}; try again")]
     Stale {
         /// What changed.
         about: String,
-        /// Decided on.
+        /// The index that the decision was based on.
         seen: LogIndex,
-        /// Changed at.
+        /// The index of the conflicting change.
         now: LogIndex,
     },
     /// No `init` yet.
     #[error("the platform is not initialized; run `muster-coordinator init`")]
     NotInitialised,
-    /// What it names does not exist.
+    /// The object that the command names does not exist.
     #[error("{what} `{name}` does not exist")]
     Unknown {
         /// `host`, `service`, ...
@@ -43,7 +43,7 @@ pub enum Rejected {
         /// Its name.
         name: String,
     },
-    /// What it wants to make exists.
+    /// The object to create already exists.
     #[error("{what} `{name}` already exists")]
     Exists {
         /// `host`, `service`, ...
@@ -69,7 +69,7 @@ pub enum Rejected {
         /// `is not known`, `has expired`, `was used already`, `is for a coordinator`.
         why: String,
     },
-    /// It does not fit the state.
+    /// A precondition of the command is not met.
     #[error("{why}")]
     Unfit {
         /// Why.

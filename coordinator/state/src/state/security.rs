@@ -1,4 +1,4 @@
-//! Rows about who may do what and who did what: secrets, tokens, certificates, clients, the audit chain.
+//! The rows of secrets, tokens, certificates and clients, and the hash-chained audit log.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use crate::state::command::Reply;
 
-/// Audit entries kept; the chain's head still covers the forgotten ones.
+/// The number of audit entries kept. The chain's head still covers the dropped ones.
 pub const AUDIT_KEPT: usize = 5_000;
 
 /// A secret as Raft holds it.
@@ -21,24 +21,23 @@ pub struct SecretRow {
     pub sealed: String,
     /// Grows with each change.
     pub version: u64,
-    /// When it got this value; 0 = before that was kept.
+    /// When it got this value; 0 if an older version stored it.
     #[serde(default, skip_serializing_if = "unknown")]
     pub changed: Timestamp,
-    /// What it says, if it is a certificate with its key.
+    /// Its metadata, if it is a certificate with its key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CertificateNote>,
 }
 
-/// What must be known of a service's certificate without opening it.
+/// The metadata of a service's certificate, readable without unsealing it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateNote {
     /// Names and addresses that it is for.
     pub names: BTreeSet<String>,
-    /// From when on a new one is made.
+    /// When renewal is due.
     pub renew: Timestamp,
-    /// Until when it is good.
     pub expires: Timestamp,
-    /// [`super::CaRow::signer`] of the CA that signed it; empty = the one before the first rotation.
+    /// [`super::CaRow::signer`] of the issuing CA; empty for the platform's original CA.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub ca: String,
 }
@@ -64,14 +63,14 @@ pub struct TokenRow {
     pub role: TokenRole,
     /// Until when.
     pub expires: Timestamp,
-    /// Who used it, once somebody did.
+    /// The key digest of the host or coordinator that used it.
     pub used_by: Option<String>,
 }
 
 /// An issued certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
-    /// Whom it names: the URI of its SAN.
+    /// The URI in its subject alternative name.
     pub subject: String,
     /// SHA-256 of its public key, hex.
     pub key_digest: String,
@@ -81,7 +80,7 @@ pub struct Certificate {
     pub revoked: Option<String>,
 }
 
-/// What a client was told last.
+/// A client's recent replies, for deduplicating retries.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClientRow {
     /// Serials and replies, oldest first, bounded.
@@ -99,7 +98,7 @@ pub struct AuditEntry {
     pub at: Timestamp,
     /// Who.
     pub actor: String,
-    /// What, and how it ended.
+    /// The action and its outcome.
     pub action: String,
     /// SHA-256 over the previous entry's hash and this entry, hex.
     pub hash: String,
@@ -110,10 +109,11 @@ pub struct AuditEntry {
 pub struct AuditLog {
     /// Newest entries, oldest first.
     pub entries: VecDeque<std::sync::Arc<AuditEntry>>,
-    /// Hash of the last forgotten entry, which the oldest kept one follows; empty = none was forgotten since this is kept.
+    /// The hash of the last dropped entry, which precedes the oldest kept one. Empty if none was dropped, or only by a
+    /// version without this field.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub forgotten: String,
-    /// Hash of the last entry; empty = none yet.
+    /// The hash of the last entry; empty if there is none.
     pub head: String,
 }
 
@@ -129,10 +129,10 @@ impl AuditLog {
         }
     }
 
-    /// First kept entry whose hash does not follow from its predecessor; absent = the chain is whole.
+    /// The index of the first entry that breaks the hash chain; `None` if the chain is intact.
     #[must_use]
     pub fn broken_at(&self) -> Option<LogIndex> {
-        // A full log from before this was kept does not say what its oldest entry follows.
+        // A full log from a version without `forgotten` lacks the predecessor of its oldest entry.
         let is_known = !self.forgotten.is_empty() || self.entries.len() < AUDIT_KEPT;
         let mut previous = is_known.then_some(self.forgotten.as_str());
         for entry in &self.entries {
@@ -150,7 +150,7 @@ impl AuditLog {
 
     fn link(previous: &str, index: LogIndex, at: Timestamp, actor: &str, action: &str) -> String {
         let mut hasher = Sha256::new();
-        // Lengths in front, so that moving text from one field to the next changes the hash.
+        // Length prefixes ensure that moving text between fields changes the hash.
         for part in [previous, &index.to_string(), &at.0.to_string(), actor, action] {
             hasher.update((part.len() as u64).to_be_bytes());
             hasher.update(part);
@@ -159,7 +159,7 @@ impl AuditLog {
     }
 }
 
-/// Whether a secret is one of this service.
+/// Whether a secret belongs to this service.
 #[must_use]
 pub fn secret_is_of(secret: &str, service: &Name) -> bool {
     secret.split_once('/').is_some_and(|(owner, _)| owner == service.as_str())
@@ -192,7 +192,7 @@ mod tests {
         log
     }
 
-    /// Nothing was compared with it.
+    /// The oldest entry has no stored predecessor, so it is checked against `forgotten`.
     #[test]
     fn a_change_of_the_oldest_entry_is_found() {
         for entries in [1, AUDIT_KEPT + 2] {

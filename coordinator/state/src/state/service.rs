@@ -12,12 +12,12 @@ use super::{Entry, Fence, FenceTimes, History, JobState, Pins, Primaries};
 /// Earlier specs kept for a rollback.
 pub const PREVIOUS_KEPT: usize = 10;
 
-/// Most facts that a kind records about one service, and the longest key or value in bytes.
+/// The maximum number of records of one service.
 pub const RECORDS_MAX: usize = 64;
 pub const RECORD_LEN_MAX: usize = 1024;
 
-/// Record of a service whose kind does not go to every version: the image with which its members served last,
-/// or the first of them if that has no way back.
+/// The record key of the image that last served, for kinds that restrict version changes. An image that rules out a
+/// downgrade is recorded as soon as its first member serves.
 pub const SERVED_IMAGE: &str = "served-image";
 
 /// Record of a service: its [`Served`] revision and image, separated by a space. Only in state format 4.
@@ -41,18 +41,18 @@ pub enum ChildOrder {
     AfterOwner,
 }
 
-/// The service that brought this one along.
+/// The link from a child service to its owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceParent {
     /// Its name.
     pub owner: Name,
-    /// What this one is for it.
+    /// The child's role in the owner.
     pub role: Name,
-    /// Starts before or after it.
+    /// Whether the child starts before or after the owner.
     pub order: ChildOrder,
 }
 
-/// A service on its way out.
+/// The options of a service's removal in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Removal {
     /// Data may be deleted; otherwise it is quarantined on its hosts.
@@ -71,19 +71,20 @@ pub struct Service {
     /// Who created its revisions, and which of them served. Empty for a child service.
     #[serde(default, skip_serializing_if = "History::is_empty")]
     pub history: History,
-    /// Absent for a service that the operator wrote.
+    /// Set for a child service.
     pub parent: Option<ServiceParent>,
-    /// Made for the length of one drill; not shown, not in the spec.
+    /// The drill that this temporary service belongs to. Such a service is hidden, and not in the spec.
     pub internal: Option<OperationId>,
-    /// The cluster was formed. A recorded one-shot: never undone while the service exists.
+    /// Whether the cluster has been bootstrapped. Bootstrap happens only once, so this is never undone while the service
+    /// exists.
     pub formed: bool,
-    /// An operator stopped the update to this revision: it does not begin again by itself.
+    /// The revision whose update was cancelled, and does not restart automatically.
     pub held: Option<Revision>,
-    /// The revision that went back to an earlier spec. It is rolled out as a rollback, and never rolled back itself.
+    /// The revision that restored an earlier spec. It is rolled out as a rollback, and never rolled back itself.
     pub rolled_back: Option<Revision>,
-    /// On its way out.
+    /// Set while it is being removed.
     pub removing: Option<Removal>,
-    /// Facts that its kind recorded for good: a cluster's uuid, a deployment's id, an epoch.
+    /// Persistent facts that its kind recorded, such as a cluster UUID, a deployment ID or an epoch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub records: BTreeMap<String, String>,
     /// The content that its image names stand for.
@@ -110,11 +111,11 @@ pub struct Service {
     /// Its entry point, if it is a gateway.
     #[serde(default, skip_serializing_if = "Entry::is_empty")]
     pub entry: Arc<Entry>,
-    /// Last entry that changed anything that decisions about it read.
+    /// The index of the last entry that changed an input to decisions about it.
     pub version: LogIndex,
 }
 
-/// Record: the revision at which the slot had the restart that its engine asked for.
+/// The record key of the revision at which a slot had the restart that its engine required.
 #[must_use]
 pub fn restarted_key(slot: u32) -> String {
     format!("restarted-{slot}")
