@@ -1,5 +1,5 @@
-//! Clocks that are wrong, and run fast or slow. Whoever leads stamps the log by its own, but never behind the log, as the coordinators'
-//! `LogTime` does, and counts silence by its monotonic one; hosts report times by theirs.
+//! Clocks with an offset and drift. The leader timestamps entries with its wall clock, but never earlier than the log, as
+//! the coordinators' `LogTime` does. It measures silence with its monotonic clock. Hosts report times by their own clocks.
 
 use muster_core::kind::GETS_TO_KNOW;
 use muster_core::observe::liveness::{Outages, down_since, seen_since};
@@ -12,22 +12,22 @@ use crate::rate::Rate;
 use crate::rng::Rng;
 use crate::world::stamp;
 
-/// How wrong a clock is, milliseconds.
+/// Ranges of a clock's offset, in milliseconds.
 const SECONDS: (u64, u64) = (2_000, 60_000);
 const MINUTES: (u64, u64) = (60_000, 300_000);
 
-/// Whether the clocks of a seed are wrong.
+/// Whether the clocks of a seed have offsets.
 #[must_use]
 pub const fn are_wrong(seed: u64) -> bool {
     seed % 13 == 8
 }
 
-/// Whether they run fast or slow as well, in two of three such seeds.
+/// Whether they also drift, which they do in two of three such seeds.
 const fn run_wrong(seed: u64) -> bool {
     seed % 39 != 34
 }
 
-/// A time that was known at some moment, and runs on from there.
+/// A clock reading `at`, taken at the simulated time `since`.
 #[derive(Debug, Clone, Copy)]
 struct Known {
     at: Timestamp,
@@ -40,19 +40,19 @@ impl Known {
     }
 }
 
-/// What a coordinator knows of time, whoever leads.
+/// The timekeeping of one coordinator, leader or follower.
 #[derive(Debug)]
 struct Coordinator {
-    /// Of all its clocks.
+    /// Applies to both its wall clock and its monotonic clock.
     rate: Rate,
-    /// The time of the log, as it heard it with its entries.
+    /// The log's time, extrapolated from the entries that it applied.
     log: Known,
-    /// How long hosts have been down, as it has seen it.
+    /// How long it has seen each host down.
     outages: Outages,
 }
 
 impl Coordinator {
-    /// It applies an entry, which led to this State.
+    /// Records the application of an entry that resulted in `state`.
     fn follow(&mut self, state: &State, now: u64) {
         if state.at > self.log.now(now, self.rate) {
             self.log = Known { at: state.at, since: now };
@@ -60,7 +60,7 @@ impl Coordinator {
         self.outages.follow(state, self.rate.counted(now));
     }
 
-    /// It is started only then, and takes the newest entry for one of that moment.
+    /// Restarts it at `since`. It assumes that no time has passed since the newest entry.
     fn start(&mut self, state: &State, since: u64) {
         self.log = Known { at: state.at, since };
         self.outages = Outages::default();
@@ -68,23 +68,23 @@ impl Coordinator {
     }
 }
 
-/// The clocks of the coordinators that lead one after another.
+/// The clocks of three coordinators, which lead in turn.
 #[derive(Debug)]
 pub struct Clocks {
     chance: Rng,
-    /// The leader's own.
+    /// The leader's wall clock.
     wall: Known,
-    /// When the leadership began.
+    /// The start of the current leadership.
     began: Known,
-    /// The one that leads, then those that lead next.
+    /// The leader, followed by its successors.
     coordinators: [Coordinator; 3],
 }
 
 impl Clocks {
-    /// Of a seed: the first leader's is set right, those of half of the hosts are not.
+    /// The first leader's clock has no offset. About half of the hosts get one.
     pub fn new(seed: u64, hosts: &mut [FakeHost]) -> Self {
         let mut chance = Rng::new(!seed ^ 5);
-        // A chance of its own: seeds whose clocks run right stay what they were without it.
+        // A separate generator, so that seeds without drift keep their sequence.
         let mut rates = run_wrong(seed).then(|| Rng::new(!seed ^ 7));
         let mut rate = || rates.as_mut().map_or(Rate::RIGHT, Rate::wrong);
         for host in hosts {
@@ -98,7 +98,7 @@ impl Clocks {
         Self { chance, wall: right, began: right, coordinators: std::array::from_fn(coordinator) }
     }
 
-    /// The time of the platform.
+    /// The leader's wall clock, or the log's time if that is later.
     #[must_use]
     pub fn now(&self, now: u64) -> Timestamp {
         let leader = &self.coordinators[0];
@@ -111,24 +111,24 @@ impl Clocks {
         self.coordinators[0].rate.counted(now)
     }
 
-    /// Everybody applies an entry, which led to this State, and hears its time.
+    /// Records on every coordinator an entry that resulted in `state`.
     pub fn follow(&mut self, state: &State, now: u64) {
         self.coordinators.iter_mut().for_each(|one| one.follow(state, now));
     }
 
-    /// Another coordinator leads from then on.
+    /// Makes the next coordinator the leader from `since` on.
     pub fn change(&mut self, state: &State, since: u64) {
         self.wall = Known { at: wrong(self.now(since), 750, &mut self.chance), since };
         self.coordinators.rotate_left(1);
-        // All of them were away until now.
+        // Sometimes all coordinators have restarted.
         if self.chance.chance(250) {
             self.coordinators.iter_mut().for_each(|one| one.start(state, since));
         }
         self.began = Known { at: self.now(since), since };
     }
 
-    /// The State as a new leader decides on it, which gives hosts and operations more time at first: as `doubted` of the coordinators
-    /// does. Absent = nothing is different.
+    /// The state with the grace periods that a new leader gives hosts and operations, as in the real coordinator. `None` if
+    /// they change nothing.
     #[must_use]
     pub fn doubted(&self, state: &State, now: u64) -> Option<State> {
         let patient = since_led(state, self.began.at);
@@ -147,7 +147,7 @@ impl Clocks {
     }
 }
 
-/// Seconds or minutes away from the right time, ahead of it in `ahead` of 1,000 cases.
+/// Offsets a time by seconds or minutes, forward in `ahead` of 1,000 cases.
 fn wrong(right: Timestamp, ahead: u64, chance: &mut Rng) -> Timestamp {
     let (least, most) = if chance.chance(500) { SECONDS } else { MINUTES };
     let off = chance.between(least, most);
@@ -182,11 +182,11 @@ mod tests {
         }
     }
 
-    /// Another one's would be far off after a quarter of an hour.
+    /// With drift, another coordinator's clock would be far off after 15 minutes.
     #[test]
     fn each_coordinator_counts_an_outage_by_its_own_clock() {
         for seed in wrong_seeds() {
-            // Its hosts are down until they beat.
+            // The hosts of a new world are down until their first heartbeat.
             let mut world = World::new(seed, 3, None);
             let mut clocks = Clocks::new(seed, &mut world.hosts);
             clocks.follow(&world.state, 900_000);

@@ -1,5 +1,5 @@
-//! The leader is lost behind each entry of an update, and of a replacement, in turn: all runs are the same until then, and
-//! each must end as if nothing had happened.
+//! Loses the leader after each log entry of an update or a replacement, one entry per run. All runs are identical up to that
+//! entry, and each must complete the change.
 
 use muster_core::state::OperationKind;
 use muster_core::state::command::CommandKind;
@@ -11,14 +11,14 @@ use crate::oracle::unfinished;
 use crate::spec::Platform;
 use crate::world::{World, name};
 
-/// Longest time for a platform to be made, and for a change.
+/// The deadline for creating the platform, and for the change, in milliseconds.
 const LIMIT: u64 = 400_000;
-/// Everything must stay right for this long.
+/// How long the platform must stay converged.
 const QUIET: u64 = 5_000;
 /// Time without a leader.
 const LEADERLESS: u64 = 2_500;
 const HOSTS: usize = 4;
-/// What is done to a service.
+/// The change under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Course {
     /// All its members get another image.
@@ -28,7 +28,8 @@ pub enum Course {
 }
 
 impl Course {
-    /// What can be done to a service. A server of NATS keeps what is nowhere else, and is not replaced while its host is up.
+    /// The changes that apply to a service. A NATS server may hold the only copy of a stream, so it is not replaced while
+    /// its host is up.
     #[must_use]
     pub fn of(service: &str) -> &'static [Self] {
         match service {
@@ -38,10 +39,10 @@ impl Course {
     }
 }
 
-/// One run: how many entries the change took. With `lost` the leader is lost behind that one of them.
+/// Makes the change, and returns the number of entries that it took. The leader is lost after entry number `lost`.
 ///
 /// # Errors
-/// What must never happen did, or the change is not done.
+/// An invariant was broken, or the change did not complete.
 pub fn run(service: &str, course: Course, lost: Option<u64>) -> Result<u64, String> {
     let mut world = World::new(1, HOSTS, None);
     let platform = Platform::only(service, HOSTS);

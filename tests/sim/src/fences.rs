@@ -57,7 +57,7 @@ fn phase(hosts: &[FakeHost], member: MemberId) -> Option<&ContainerPhase> {
 }
 
 impl Fences {
-    /// Takes in an entry that took effect.
+    /// Records an applied entry.
     pub fn follow(&mut self, command: &Command, hosts: &[FakeHost], engines: &Engines, now: u64) {
         let CommandKind::Service { service, acts, .. } = &command.what else { return };
         for act in acts {

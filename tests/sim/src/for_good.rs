@@ -1,6 +1,6 @@
-//! Hosts that never come back: a majority of etcd's, or whoever has every acknowledged row of PostgreSQL; one that has data of
-//! MariaDB, a replicated Redis or S3; or two of MariaDB or Redis, so that nobody may go on, or of five with S3. Servers of other hosts
-//! take their place, and operators say what only they can know.
+//! Permanent loss of hosts: two with etcd's majority or with PostgreSQL's primary and standby; one with data of MariaDB, a
+//! replicated Redis or S3; or two of MariaDB, Redis or a five-host S3. New hosts join, and the simulated operators confirm
+//! the loss.
 
 use std::collections::BTreeSet;
 
@@ -17,38 +17,38 @@ use crate::questions::{Question, Topic};
 use crate::rng::Rng;
 use crate::world::{FAIR, Weather, World, name};
 
-/// What happens after the loss, in bad weather.
+/// How long faults continue after the loss.
 const AFTERWARDS: u64 = 120_000;
-/// The platform replaces by itself what may be replaced; an operator does the rest after this.
+/// The time after which operators replace the members that Muster has not replaced automatically.
 const PATIENCE: Millis = Millis(60_000);
-/// Those that are left go on without a lost host by then. What hits them earlier is a second loss.
+/// The time that the survivors need to recover. An earlier fault would count as a second loss.
 const NOTICED: Millis = Millis(10_000);
 
-/// Whether a seed loses one host, if its platform outlives that.
+/// Whether a seed loses one host, provided that its platform tolerates that.
 #[must_use]
 pub const fn loses_one(seed: u64) -> bool {
     seed % 13 == 10
 }
 
-/// One host, all of whose data others have, too. Nothing may be lost with it but what a master of Redis had not passed on.
+/// Loses one host whose data is replicated. Only a Redis master's unreplicated writes may be lost.
 pub fn one_is_lost(world: &mut World, seed: u64) -> Result<(), String> {
     let mut chance = Rng::new(!seed ^ 4);
     let Some(lost) = spared(world, &mut chance) else { return Ok(()) };
     lose(&mut world.hosts[lost]);
-    // No longer a copy of anything.
+    // Its volumes must not count as copies.
     world.hosts[lost].volumes.clear();
     world.join_host();
     world.run(NOTICED)?;
     aftermath(world, &mut chance)
 }
 
-/// It is off for good.
+/// Powers a host off permanently.
 fn lose(host: &mut FakeHost) {
     host.power_cut(u64::MAX);
     host.removed = true;
 }
 
-/// A host with data of MariaDB, a replicated Redis or S3, each of whose members there the others can spare.
+/// Picks a host with members of MariaDB, a replicated Redis or S3, all of which are redundant.
 fn spared(world: &World, chance: &mut Rng) -> Option<usize> {
     let members = [MARIADB, REPLICATED, S3].map(name).into_iter().flat_map(|service| {
         let places = world.places(service.as_str()).into_iter();
@@ -60,19 +60,19 @@ fn spared(world: &World, chance: &mut Rng) -> Option<usize> {
     chance.pick(&hosts).copied()
 }
 
-/// Whether a seed loses two hosts, if its platform can go on from what is left.
+/// Whether a seed loses two hosts, provided that its platform can recover from that.
 #[must_use]
 pub const fn loses_two(seed: u64) -> bool {
     seed % 16 >= 10
 }
 
-/// Two hosts of a service: others have a copy of everything, but may be too few to go on without an operator's word. Only what the
-/// question says may be lost.
+/// Loses two hosts of a service. A copy of all data survives, but recovery may need a confirmation. Only what its prompt
+/// states may be lost.
 pub fn two_are_lost(world: &mut World, seed: u64, service: &Name) -> Result<(), String> {
     let mut chance = Rng::new(!seed ^ 8);
     let Some(lost) = pair(world, service, &mut chance) else { return Ok(()) };
     world.engines.write_down();
-    // Now and then the only member that is left was cut off before, and knows less than the others.
+    // Sometimes the survivors are partitioned first, and so fall behind.
     if service.as_str() != REDIS && chance.chance(400) {
         let before = chance.between(1_000, 10_000);
         let back = world.now + before + chance.between(2_000, 30_000);
@@ -82,7 +82,7 @@ pub fn two_are_lost(world: &mut World, seed: u64, service: &Name) -> Result<(), 
     }
     for at in lost {
         lose(&mut world.hosts[at]);
-        // In a Redis Cluster each master's keys are judged by what it had, whoever takes over from another one.
+        // The Redis cluster model still needs the lost masters' data to check each failover.
         if service.as_str() != REDIS {
             world.hosts[at].volumes.clear();
         }
@@ -95,12 +95,12 @@ pub fn two_are_lost(world: &mut World, seed: u64, service: &Name) -> Result<(), 
     aftermath(world, &mut chance)
 }
 
-/// Two hosts without which a copy of everything is left. In a Redis Cluster both have a master, so that the others elect nobody.
+/// Picks two hosts whose loss leaves a copy of all data. In a Redis cluster both have a master, which prevents elections.
 fn pair(world: &World, service: &Name, chance: &mut Rng) -> Option<[usize; 2]> {
     let member = |(id, at): (MemberId, usize)| {
         let row = world.state.members.get(&id)?;
         let leads = row.seen().is_some_and(|seen| seen.role.as_deref() == Some("master"));
-        // Slots of a shard have its number before their last digit; all others are copies of one thing.
+        // A Redis slot's tens are its shard. Other services have one group of copies.
         Some((row.slot.index / 10, leads || service.as_str() != REDIS, at))
     };
     let members: Vec<(u32, bool, usize)> =
@@ -116,13 +116,13 @@ fn pair(world: &World, service: &Name, chance: &mut Rng) -> Option<[usize; 2]> {
     chance.pick(&pairs).copied()
 }
 
-/// The whole course of two hosts of PostgreSQL. Draws from a chance of its own: all other seeds stay what they were without it.
+/// Loses two hosts of PostgreSQL. It uses a separate generator, so that other seeds keep their sequence.
 pub fn hosts_are_lost(world: &mut World, seed: u64) -> Result<(), String> {
     let mut chance = Rng::new(!seed ^ 3);
     let lost = doomed(world, &mut chance);
     let on = |(_, at): &(_, usize)| !lost.contains(at);
     let left: Vec<usize> = world.places(ETCD).iter().filter(|place| on(place)).map(|(_, at)| *at).collect();
-    // Those that are left know less than the others, now and then, and somebody else leads meanwhile.
+    // Sometimes the surviving etcd members are partitioned first, and may miss a failover.
     if chance.chance(600) {
         let back = world.now + chance.between(3_000, 40_000);
         for at in left {
@@ -144,7 +144,7 @@ pub fn hosts_are_lost(world: &mut World, seed: u64) -> Result<(), String> {
     aftermath(world, &mut chance)
 }
 
-/// Lost messages and small faults, while operators do what is to be done.
+/// Injects message loss and short faults while the operators recover the platform.
 fn aftermath(world: &mut World, chance: &mut Rng) -> Result<(), String> {
     world.weather = Weather { lost: 100, doubled: 100, delay: 500 };
     let end = world.now + AFTERWARDS;
@@ -161,7 +161,7 @@ fn aftermath(world: &mut World, chance: &mut Rng) -> Result<(), String> {
     Ok(())
 }
 
-/// Two hosts: of members of etcd, or of those that have every acknowledged row.
+/// Picks the hosts of the primary and its synchronous standby, or of two etcd members.
 fn doomed(world: &World, chance: &mut Rng) -> Vec<usize> {
     let protected = world.engines.protected();
     let places = world.places(POSTGRES).into_iter().filter(|(id, _)| protected.contains(id));
@@ -174,7 +174,7 @@ fn doomed(world: &World, chance: &mut Rng) -> Vec<usize> {
     hosts
 }
 
-/// PostgreSQL's leader dies, and another one may take over.
+/// Kills PostgreSQL's primary, which may cause a failover.
 fn restart_leader(world: &mut World) {
     let Some(leader) = world.engines.protected().first().copied() else { return };
     let containers = world.hosts.iter_mut().filter_map(|host| host.containers.get_mut(&leader));
@@ -183,7 +183,7 @@ fn restart_leader(world: &mut World) {
     }
 }
 
-/// What hits those that are left, for a moment.
+/// Injects one short fault.
 fn trouble(world: &mut World, chance: &mut Rng) {
     let now = world.now;
     let at = chance.below(world.hosts.len() as u64) as usize;
@@ -230,7 +230,7 @@ fn answer(world: &mut World) {
     }
 }
 
-/// What operators do about hosts that are gone: nothing waits for them any more, and they are taken off the list.
+/// The operators' response to lost hosts: release the mass-failure hold, confirm, replace the members, remove the hosts.
 pub fn bury(world: &mut World) {
     let is_gone = |host: &&FakeHost| host.removed && world.state.hosts.contains_key(&host.id);
     let gone: Vec<HostId> = world.hosts.iter().filter(is_gone).map(|host| host.id.clone()).collect();
@@ -247,7 +247,7 @@ pub fn bury(world: &mut World) {
     let lost = members.filter(|row| gone.contains(&row.host) && !patient(&row.host));
     let slots: Vec<Slot> = lost.map(|row| row.slot.clone()).collect();
     for Slot { service, index } in slots {
-        // Of two lost servers of S3 the first one is replaced only on this word.
+        // With two S3 servers lost, the first replacement needs this confirmation.
         let confirm_lost = service.as_str() == S3 && gone.len() > 1;
         if replace_refusal(&world.state, &service, index, confirm_lost, now).is_none() {
             let kind = OperationKind::Replace { slot: index, confirm_lost };

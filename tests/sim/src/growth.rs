@@ -22,7 +22,7 @@ use crate::world::{Weather, World, name};
 /// The time of faults, and the time in which everything must come right, in milliseconds.
 const FAULTS: u64 = 120_000;
 const REPAIR: u64 = 400_000;
-/// Everything must stay right for this long.
+/// How long the platform must stay converged.
 const QUIET: u64 = 5_000;
 const LAST_IMAGE: &str = "good-last";
 

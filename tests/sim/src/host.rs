@@ -1,4 +1,4 @@
-//! A fake host: power, links, an engine with containers, volumes, and the real agent's pure parts deciding what to do.
+//! A modelled host: power, links, Docker with its containers, and volumes. The real agent's decision logic drives it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -17,64 +17,59 @@ use crate::rate::Rate;
 use crate::rng::Rng;
 use crate::world::stamp;
 
-/// A container as it really is.
+/// The true state of a container.
 #[derive(Debug, Clone)]
 pub struct Container {
-    /// As the engine shows it.
+    /// Its status in Docker.
     pub seen: ContainerStatus,
-    /// The plan that it was made of.
+    /// The plan from which it was created.
     pub made_of: MemberPlan,
-    /// Its program serves from this time on, if it runs and nothing else is wrong.
+    /// When its server has finished starting.
     pub serves_at: u64,
 }
 
-/// A data directory as it really is.
+/// The true state of a data directory.
 #[derive(Debug, Clone, Default)]
 pub struct Volume {
     /// Something was initialised or copied into it.
     pub data: bool,
-    /// Position of a database.
+    /// PostgreSQL's position, in rows.
     pub position: u64,
 }
 
-/// A fake host.
 #[derive(Debug)]
 pub struct FakeHost {
-    /// Its identity.
     pub id: HostId,
     /// Its number, from 1.
     pub number: usize,
-    /// What its clock showed at the beginning.
+    /// Its wall clock at simulated time zero.
     pub clock: Timestamp,
     /// How fast that clock runs.
     pub rate: Rate,
     /// It has power, from this time on.
     pub power_at: u64,
-    /// How often it lost power.
+    /// The number of power cuts.
     pub cuts: u32,
-    /// How often it was started.
+    /// The number of agent starts.
     pub boots: u32,
-    /// The agent.
     pub agent: Agent,
-    /// Its directory as its last run but one left it.
+    /// The agent's persistent state before its last restart.
     pub backup: Option<PersistentState>,
-    /// Containers by member.
     pub containers: BTreeMap<MemberId, Container>,
-    /// Volumes by member.
     pub volumes: BTreeMap<MemberId, Volume>,
-    /// The volumes that were put aside; absent = they are not modelled, and disappear.
+    /// Quarantined volumes. With `None` they are not modelled, and disappear.
     pub quarantine: Option<crate::restores::Quarantine>,
-    /// Its part in volume copies; absent = its agent lacks that feature.
+    /// Its part in volume copies, or `None` if its agent lacks that feature.
     pub copies: Option<crate::volumes::Copies>,
     /// Steps under way, with the time at which they end.
     pub steps: Vec<(u64, Step)>,
-    /// The engine answers from this time on.
+    /// Docker responds from this time on.
     pub engine_at: u64,
-    /// Since when the engine answers or not, for its reports.
+    /// Whether Docker responds, and since when, for the agent's reports.
     pub engine_since: (bool, u64),
-    /// What it says reaches the coordinators from this time on.
+    /// Its messages reach the coordinators from this time on.
     pub heard_at: u64,
-    /// What the coordinators say reaches it from this time on.
+    /// The coordinators' messages reach it from this time on.
     pub hears_at: u64,
     /// Other hosts reach its members from this time on.
     pub mesh_at: u64,
@@ -88,7 +83,7 @@ pub struct FakeHost {
     pub disk_stall: Range<u64>,
     /// Until this time, so many of 1,000 pings from and to it are lost.
     pub lossy: (u64, u64),
-    /// Absent until the present run of its agent has pinged.
+    /// `None` until its agent has pinged since its last start.
     pub pings: Option<crate::echoes::Pings>,
     /// The addresses that the leader's last acknowledgement fenced.
     pub fenced: Vec<Ipv4Addr>,
@@ -96,16 +91,15 @@ pub struct FakeHost {
     pub fencing: bool,
     /// The time of the first unanswered echo request to each silent peer.
     pub unanswered: BTreeMap<HostId, u64>,
-    /// An operator who said that it is off keeps it so until then.
+    /// Until when an operator keeps it powered off, having confirmed that it is.
     pub kept_off: u64,
-    /// It left the platform for good.
+    /// It has left the platform permanently.
     pub removed: bool,
-    /// Members whose volume was destroyed: they never run again.
+    /// The members whose volume was destroyed, and which must never run again.
     pub ruined: BTreeSet<MemberId>,
 }
 
 impl FakeHost {
-    /// A host without anything.
     #[must_use]
     pub fn new(number: usize, id: HostId) -> Self {
         Self {
@@ -143,13 +137,13 @@ impl FakeHost {
         }
     }
 
-    /// What its clock shows.
+    /// Its wall clock at a simulated time.
     #[must_use]
     pub const fn stamp(&self, now: u64) -> Timestamp {
         self.clock.after(self.rate.counted(now))
     }
 
-    /// It has power.
+    /// Whether it has power.
     #[must_use]
     pub const fn on(&self, now: u64) -> bool {
         self.power_at <= now
@@ -178,19 +172,19 @@ impl FakeHost {
         )
     }
 
-    /// Its engine answers.
+    /// Whether Docker responds.
     #[must_use]
     pub const fn engine(&self, now: u64) -> bool {
         self.on(now) && self.engine_at <= now
     }
 
-    /// The agent's run.
+    /// The ID of the agent's current run.
     #[must_use]
     pub fn boot(&self) -> BootId {
         BootId(format!("boot-{}", self.boots))
     }
 
-    /// Loses power until `until`: containers stop, the agent forgets all but its ledger.
+    /// Cuts the power until `until`. Containers stop, and the agent keeps only its persistent state.
     pub fn power_cut(&mut self, until: u64) {
         if self.removed {
             return;
@@ -207,7 +201,6 @@ impl FakeHost {
         self.restart_agent(until);
     }
 
-    /// Another run of the agent.
     pub fn restart_agent(&mut self, now: u64) {
         self.boots += 1;
         self.steps.clear();
@@ -220,7 +213,7 @@ impl FakeHost {
         self.agent = Agent { ledger, ..Agent::default() };
     }
 
-    /// The same on a directory that somebody put back from a backup.
+    /// Restarts the agent from the backup of its persistent state.
     pub fn restore_agent(&mut self, now: u64) {
         if let Some(older) = self.backup.take() {
             self.agent.ledger = older;
@@ -228,24 +221,24 @@ impl FakeHost {
         self.restart_agent(now);
     }
 
-    /// The agent takes a plan.
+    /// Offers a host plan to the agent.
     pub fn take_plan(&mut self, mut plan: HostPlan) {
         if let Some(present) = self.agent.ledger.plan.as_mut().filter(|p| p.generation < plan.generation) {
             keep_hashes(std::sync::Arc::make_mut(present), &mut plan);
         }
         let id = self.id.clone();
         let platform = plan.platform.clone();
-        // A refusal is the ledger's business: that is what is under test.
+        // The agent may reject the plan. The oracle checks that it never reverts to an older one.
         let _ = self.agent.ledger.accept(plan, &id, &platform);
     }
 
-    /// The engine's complete list.
+    /// All containers, as Docker lists them.
     #[must_use]
     pub fn list(&self) -> Vec<ContainerStatus> {
         self.containers.values().map(|container| container.seen.clone()).collect()
     }
 
-    /// What must be there before a start.
+    /// The state of the preconditions for starting members.
     #[must_use]
     pub fn gates(&self) -> Gates {
         let mut gates = Gates::default();
@@ -267,7 +260,7 @@ impl FakeHost {
         gates
     }
 
-    /// One round of the agent: steps that have ended, then new ones.
+    /// Runs one round of the agent: finishes the due steps, and starts new ones.
     pub fn round(&mut self, now: u64, rng: &mut Rng, engines: &mut Engines, replies: &Replies) {
         if !self.engine(now) {
             self.record_data();
@@ -346,8 +339,7 @@ impl FakeHost {
     }
 }
 
-/// A member that is rendered as before has the hash of before. A plan comes with almost every step of an operation, and mostly with the
-/// same members.
+/// Reuses the cached hashes of unchanged members. This saves time, because almost every step of an operation sends a plan.
 fn keep_hashes(present: &mut HostPlan, next: &mut HostPlan) {
     for member in &mut next.members {
         let same = |old: &&mut MemberPlan| old.member == member.member && old.rendered == member.rendered;

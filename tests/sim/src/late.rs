@@ -1,5 +1,5 @@
-//! A server of S3 that is lost until it is given up, and comes back when others have old plans as well: what it takes then
-//! must not be lost with it.
+//! An S3 server is lost until it is fenced or retired, and returns while a peer also has a stale plan. No object that it
+//! accepts then may be lost.
 
 use muster_core::state::Phase;
 use muster_model::time::Millis;
@@ -8,20 +8,20 @@ use crate::engines::S3;
 use crate::rng::Rng;
 use crate::world::{FAIR, Weather, World};
 
-/// Longest time until it is given up: its peers are healed before and after they shut it out.
+/// The deadline for its retirement, which includes a heal before and after the fence.
 const LOST: u64 = 200_000;
-/// What happens after its return.
+/// How long the run continues after its return.
 const AFTERWARDS: Millis = Millis(20_000);
 
-/// The whole course. Draws from a chance of its own: all other seeds stay what they were without it.
+/// Runs this phase. It uses a separate generator, so that other seeds keep their sequence.
 pub fn returns_late(world: &mut World, seed: u64) -> Result<(), String> {
     let mut chance = Rng::new(!seed ^ 2);
     world.weather = Weather { lost: 100, doubled: 100, delay: 500 };
     let servers = world.places(S3);
     let Some((lost, at)) = chance.pick(&servers).copied() else { return Ok(()) };
-    // Dark, or only its agent is silent: then its server takes objects all the while.
+    // Either the host loses power, or only its agent is unreachable and its server keeps accepting objects.
     let dark = chance.chance(500);
-    // What happens next happens when its peers are told, or when it is given up, or a moment later.
+    // It returns shortly after it is fenced, or shortly after it is retired.
     let early = chance.chance(500);
     let end = world.now + LOST;
     let is_due = |world: &World| {
@@ -46,7 +46,7 @@ pub fn returns_late(world: &mut World, seed: u64) -> Result<(), String> {
     world.hosts[at].power_at = world.hosts[at].power_at.min(now + chance.below(3_000));
     world.hosts[at].engine_at = world.hosts[at].power_at;
     cut_off(world, at, now + chance.between(3_000, 15_000));
-    // A third one is out of reach now and then.
+    // Sometimes a peer is also partitioned from the mesh.
     if let Some(third) = chance.pick(&others).copied().filter(|_| chance.chance(500)) {
         world.hosts[third].mesh_at = now + chance.between(5_000, 20_000);
     }
@@ -55,7 +55,7 @@ pub fn returns_late(world: &mut World, seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// It hears nothing from the coordinators, and they nothing of it.
+/// Partitions a host from the coordinators, in both directions.
 fn cut_off(world: &mut World, at: usize, until: u64) {
     (world.hosts[at].heard_at, world.hosts[at].hears_at) = (until, until);
 }

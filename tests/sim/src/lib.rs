@@ -1,4 +1,4 @@
-//! Seeded simulation of the core and the agent's pure parts: one seed gives one run, down to the last message.
+//! Deterministic simulation of the core and the agent's decision logic. A seed reproduces a run exactly.
 //!
 //! See `docs/development/simulation.md` for what is simulated, what is judged, and how a failure is replayed.
 

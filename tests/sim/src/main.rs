@@ -1,4 +1,4 @@
-//! `muster-sim`: runs seeds, counts them, and says how to repeat the one that failed.
+//! `muster-sim`: runs seeds, prints totals, and prints the command that repeats each failure.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,16 +20,16 @@ const PROMOTES_WITHIN: usize = 10;
 #[derive(Debug, Parser)]
 #[command(name = "muster-sim")]
 struct Arguments {
-    /// Fixed seeds, `A..B` without B.
+    /// Runs the seeds `A..B`, excluding B.
     #[arg(long, value_parser = range)]
     seeds: Option<(u64, u64)>,
-    /// One seed, with its history.
+    /// Runs one seed, and prints its history if it fails.
     #[arg(long)]
     seed: Option<u64>,
-    /// Seeds that were never run before, from the clock.
+    /// Runs this many new seeds, derived from the clock.
     #[arg(long)]
     fresh: Option<u64>,
-    /// Loses the leader behind each entry of an update and of a replacement of each kind; `K/N` is one of N parts.
+    /// Loses the leader after each log entry of an update and a replacement of each kind. `K/N` runs shard K of N, from 0.
     #[arg(long, value_parser = part, num_args = 0..=1, default_missing_value = "0/1")]
     each_entry: Option<(u64, u64)>,
     /// Runs the seeds with a routed app and its jobs instead of the databases.
@@ -59,13 +59,13 @@ struct Arguments {
     /// Lets operators go back to `mode: single` at any time, or turns the settings check or the leases off, to see that this is caught.
     #[arg(long, hide = true)]
     unguarded: bool,
-    /// Goes on after a failure, and counts them all.
+    /// Continues after a failure.
     #[arg(long)]
     all: bool,
-    /// How many of the seeds catch each planted bug, as a table.
+    /// Prints a table of how many seeds catch each injected bug.
     #[arg(long, requires = "seeds")]
     plants: bool,
-    /// A bug in the harness, to see that it is caught.
+    /// Injects this bug into the harness, to check that it is caught.
     #[arg(long, hide = true, value_parser = plant)]
     plant: Option<Plant>,
 }
@@ -172,8 +172,7 @@ fn main() -> ExitCode {
     if failures.is_empty() && !is_vacuous { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// A table with a row for each planted bug. A seed that fails anyway catches nothing, and one without anything that the bug
-/// is in need not run again.
+/// Prints one row per injected bug. Skips seeds that fail without the bug, or that lack the affected engine or mode.
 fn plants(seeds: &[u64], fencing: bool) -> ExitCode {
     let run = if fencing { muster_sim::fencing::run } else { scenario::run };
     let all: &[(&str, Plant)] = if fencing { &Plant::FENCING } else { &Plant::ALL };
@@ -202,7 +201,7 @@ fn plants(seeds: &[u64], fencing: bool) -> ExitCode {
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// The leader lost behind each entry, on all cores.
+/// Runs one shard of `--each-entry` on all cores.
 fn each_entry((which, of): (u64, u64)) -> ExitCode {
     let begun = std::time::Instant::now();
     let (mut runs, mut failures) = (0, 0);
@@ -232,7 +231,7 @@ fn each_entry((which, of): (u64, u64)) -> ExitCode {
     if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs the seeds on all cores. Unless `all` of them are wanted, no new one is begun after a failure.
+/// Runs the seeds on all cores. Without `all`, no further seed starts after a failure.
 fn run_all(
     seeds: &[u64],
     run: impl Fn(u64) -> Result<Tally, Failure> + Sync,
@@ -256,7 +255,7 @@ fn run_all(
     (total, failures)
 }
 
-/// Does the work for each of them. The results come in no order.
+/// Maps the items in parallel. The results are unordered.
 fn on_all_cores<T: Copy + Sync, R: Send>(all: &[T], work: impl Fn(T) -> R + Sync) -> Vec<R> {
     let next = AtomicUsize::new(0);
     let worker = || {

@@ -1,4 +1,4 @@
-//! What simulated operators do: specs, operations, words for what the platform asks, hosts that leave for good.
+//! Simulated operators, who apply specs, start and steer operations, give confirmations and remove hosts.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,12 @@ use crate::questions::{Question, Topic};
 use crate::spec::Platform;
 use crate::world::{World, host_id, name, stamp};
 
-/// A host that was said to be off stays so: another one must lead before it is back.
+/// How long a host stays off after a confirmation. The failover must complete before it returns.
 const KEPT_OFF: u64 = 45_000;
-/// A question about a member whose host answers is answered after so long: what it has does not matter then.
+/// How long operators wait before they accept the loss of a member whose host is up.
 const PATIENCE: u64 = 60_000;
 
-/// Does one thing by chance, good or bad.
+/// Takes one random action, which may be a harmful one.
 pub fn meddle(world: &mut World, version: u32, platform: &Platform) {
     let services = platform.services();
     let service = world.rng.pick(&services).cloned().unwrap_or_else(|| name("web"));
@@ -79,8 +79,8 @@ pub fn meddle(world: &mut World, version: u32, platform: &Platform) {
     }
 }
 
-/// What an attentive operator says: a member whose data is gone is replaced, an update that paused goes on, a held one begins
-/// again, other things are given up.
+/// Acts as an attentive operator: replaces members that lost their data, resumes paused updates and procedures, restarts
+/// held updates, and cancels other paused operations.
 pub fn advise(world: &mut World, fair_since: u64) {
     replace_lost(world);
     for_good::bury(world);
@@ -92,7 +92,7 @@ pub fn advise(world: &mut World, fair_since: u64) {
         .map(|(id, op)| match op.kind {
             OperationKind::Procedure(_) => (*id, Verb::Continue),
             _ if op.kind.is_rollout() => (*id, Verb::Continue),
-            // The platform's own move of a leaving member's role may be late. Given up, it rests longer than any run lasts.
+            // An automatic switchover away from a leaving member may be late. If cancelled, it is not retried in this run.
             OperationKind::Switchover { .. } if is_late(world, *id) => (*id, Verb::Continue),
             _ => (*id, Verb::Cancel),
         })
@@ -114,12 +114,12 @@ pub fn advise(world: &mut World, fair_since: u64) {
     }
 }
 
-/// Everything was done for it, and nobody leads yet.
+/// Whether a switchover is paused only because no new primary has appeared yet.
 fn is_late(world: &World, operation: OperationId) -> bool {
     world.questions.open(&world.state, operation).is_some_and(|asked| asked.topic == Topic::LateSwitchover)
 }
 
-/// As `volume lost` asks for.
+/// Replaces the members that report a lost volume.
 fn replace_lost(world: &mut World) {
     let lost = world.state.members.values().filter(|row| row.phase == Phase::Active && row.has_lost_data());
     let slots: Vec<Slot> = lost.map(|row| row.slot.clone()).collect();
@@ -131,7 +131,7 @@ fn replace_lost(world: &mut World) {
     }
 }
 
-/// Answers what a Redis asks in the time of faults: its questions are few, and not to be missed.
+/// Responds to Redis's confirmation prompts during the fault phase. They are rare, and would otherwise be missed.
 pub fn answer(world: &mut World) {
     let asks = |op: &Operation| op.outcome.is_none() && op.needs_operator.is_some();
     let here = |op: &Operation| [REDIS, REPLICATED].contains(&op.service.as_str());
@@ -144,7 +144,8 @@ pub fn answer(world: &mut World) {
     }
 }
 
-/// Whether an operator who keeps their word continues. To say that a host is off is to switch it off first. Fair weather may still be to come.
+/// Whether a truthful operator resumes a paused operation. Before confirming that a host is off, they power it off.
+/// `fair_since` is when the faults end, which may be in the future.
 fn may_continue(world: &mut World, operation: OperationId, fair_since: Option<u64>) -> bool {
     let Some(op) = world.state.operations.get(&operation) else { return false };
     if op.needs_operator.is_none() {
@@ -157,7 +158,7 @@ fn may_continue(world: &mut World, operation: OperationId, fair_since: Option<u6
         Topic::EtcdLost | Topic::PostgresLost => for_good::confirms_loss(world, &asked),
         Topic::MariadbExcluded => {
             let silent = asked.hosts(world);
-            // It is about to be back.
+            // The faults are over, so the host is about to return.
             if fair_since.is_some() && !silent.is_empty() {
                 return false;
             }
@@ -177,7 +178,7 @@ fn confirms_off(world: &mut World, asked: &Question, replicated: bool, fair_sinc
     for (at, up) in &hosts {
         match (up, fair_since) {
             (false, None) => keep_off(world, *at),
-            // It is about to be back.
+            // The faults are over, so the host is about to return.
             (false, Some(_)) => return false,
             (true, None) if replicated => return false,
             (true, Some(since)) if replicated && now.saturating_sub(since) < PATIENCE => return false,
@@ -200,7 +201,7 @@ fn keep_off(world: &mut World, at: usize) {
     host.power_at = host.power_at.max(host.kept_off);
 }
 
-/// A host leaves for good: it is emptied, then removed. True = it is gone.
+/// Takes the next step to drain and remove a host. Returns true once it is removed.
 pub fn remove(world: &mut World, at: usize) -> bool {
     let host = host_id(world.hosts[at].number);
     let Some(row) = world.state.hosts.get(&host) else { return true };
@@ -222,8 +223,8 @@ pub fn remove(world: &mut World, at: usize) -> bool {
     gone
 }
 
-/// A host that cannot be spared stays. What was begun to empty it is given up: a replacement with a bad image waits for its
-/// member, and holds the update to a good one, until an operator ends it.
+/// Abandons a host's removal, and cancels all replacements. One with a bad image would otherwise wait forever, and block the
+/// update to a good image.
 pub fn keep(world: &mut World, at: usize) {
     let host = host_id(world.hosts[at].number);
     world.enter(CommandKind::SetScheduling { host, scheduling: Scheduling::Open, outage: false });

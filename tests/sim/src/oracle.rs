@@ -1,4 +1,4 @@
-//! What must never happen, judged from what fake hosts really run. It trusts nothing that the core says of itself.
+//! Invariants that are checked against what the modelled hosts really run, and the test for convergence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -13,14 +13,14 @@ use muster_model::time::Timestamp;
 use crate::uses::{self, wrongly_told};
 use crate::world::World;
 
-/// What is remembered from one look to the next.
+/// State that the checks keep between ticks.
 #[derive(Debug, Default)]
 pub struct Oracle {
-    /// Containers (hash, restarts) of each member that truly served at some time.
+    /// Each member's containers, as hash and restart count, that have really served.
     served: BTreeMap<MemberId, Vec<(String, u64)>>,
     /// Newest plan that each host acted on.
     generations: BTreeMap<usize, Generation>,
-    /// What was found while entries were applied.
+    /// A violation that was found while applying an entry.
     found: Option<String>,
     /// Services that were formed.
     formed: BTreeSet<Name>,
@@ -28,7 +28,7 @@ pub struct Oracle {
     application: uses::Containers,
 }
 
-/// What an entry would take down, judged before it is applied.
+/// The violations that an entry causes if it is applied.
 #[derive(Debug, Default)]
 pub struct Judged(Vec<String>);
 
@@ -38,7 +38,7 @@ impl Oracle {
         known.is_some_and(|all| all.iter().any(|(known, at)| known == hash && *at == restarts))
     }
 
-    /// Judges an entry on the state that it meets. What it says counts only if the entry takes effect.
+    /// Checks an entry against the state before it. The result counts only if the entry is not rejected.
     #[must_use]
     pub fn before(&self, state: &State, command: &Command, now: Timestamp) -> Judged {
         let mut judged = Judged::default();
@@ -55,8 +55,8 @@ impl Oracle {
         judged
     }
 
-    /// A host's members that serve are stopped: every member elsewhere must truly have served in the container that it has
-    /// to have now.
+    /// Checks the start of a host's maintenance. If it stops a ready member, every member on other hosts must be ready, and
+    /// must really have served in its current container.
     fn rests(&self, state: &State, host: &HostId, judged: &mut Judged) {
         let here = |row: &Member| row.host == *host;
         for service in state.services.keys() {
@@ -77,14 +77,14 @@ impl Oracle {
         }
     }
 
-    /// A stop that we choose: every other member must be ready in the state that the entry meets, and must truly have
-    /// served in the container that it has to have now.
+    /// Checks planned restarts. The kind must allow each stop, and every other member must really have served in its current
+    /// container.
     fn stops(&self, state: &State, service: &Name, acts: &[Act], now: Timestamp, judged: &mut Judged) {
         for act in acts {
             let (Act::Adopt { member } | Act::Restart { member }) = act else { continue };
             let seen = state.members.get(member).and_then(|row| row.observed.as_ref());
             if seen.is_some_and(|seen| !(seen.running && seen.ready)) {
-                // What was seen not to serve takes nothing with it.
+                // Stopping a member that is not ready costs nothing.
                 continue;
             }
             let Some(facts) = present_facts(state, service, now) else { continue };
@@ -97,11 +97,11 @@ impl Oracle {
             for (other, row) in state.members_of(service).into_values() {
                 let Some(rendering) = &row.rendering else { continue };
                 let served = self.has_served(other, &rendering.container_hash, row.restarts);
-                // A changed server of S3 serves only together with others like it.
+                // An updated S3 server serves only once enough peers have its configuration.
                 let waits = kind.settled(&facts, other) && !row.seen().is_some_and(|seen| seen.ready);
-                // Nor would one ever that lost its directory before it first served, as in a shard of Redis without hash slots.
+                // A member that lost its data before it first served never will, as in a Redis shard without hash slots.
                 let never = row.has_lost_data() && !self.served.contains_key(&other);
-                // Both were to go by earlier orders: the other one serves on in the container before.
+                // Guards refused the earlier stops of both, so the other still serves from its previous container.
                 let stays =
                     on_purpose && row.refused().is_some() && row.seen().is_some_and(|seen| seen.ready);
                 // A stateless member on a host that is down is not awaited, provided that another one remains.
@@ -113,7 +113,7 @@ impl Oracle {
         }
     }
 
-    /// Takes in an entry that took effect.
+    /// Checks the state after an applied entry.
     pub fn after(&mut self, state: &State, judged: Judged) {
         let found = judged.0.into_iter().next();
         let violation = state.check().into_iter().next().map(|v| format!("state: {v}"));
@@ -127,7 +127,7 @@ impl Oracle {
         }
     }
 
-    /// Looks at what really runs.
+    /// Checks what the hosts run.
     pub fn look(mut self, world: &World) -> (Self, Result<(), String>) {
         let verdict = self.see(world);
         (self, verdict)
@@ -140,7 +140,7 @@ impl Oracle {
         for host in &world.hosts {
             let generation = host.agent.ledger.generation();
             let newest = self.generations.entry(host.number).or_default();
-            // What an older directory says counts only once a coordinator has said the same.
+            // A plan from a restored directory counts only once a coordinator has confirmed it.
             if generation < *newest && !host.agent.ledger.unconfirmed {
                 return Err(format!("host {} went back from plan {newest} to {generation}", host.number));
             }
@@ -160,7 +160,7 @@ impl Oracle {
     }
 }
 
-/// Two members in one slot of a kind that may run in one place only.
+/// Checks that no two members run in one exclusive slot.
 fn running_twice(world: &World) -> Result<(), String> {
     let mut slots: BTreeMap<&Slot, MemberId> = BTreeMap::new();
     for host in &world.hosts {
@@ -195,7 +195,7 @@ fn addresses_twice(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// What is still missing after all faults have ended; absent = everything is as it should be.
+/// Why the platform has not converged, or `None` if it has.
 #[must_use]
 pub fn unfinished(world: &World) -> Option<String> {
     let now = world.now;

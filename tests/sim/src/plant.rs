@@ -1,4 +1,4 @@
-//! Bugs that are planted in the harness, never in the product, to see that the simulation catches them.
+//! Bugs that are injected into the harness, never into the product, to prove that the simulation catches them.
 
 use muster_core::facts::{kind_of, layout_of, service_facts};
 use muster_core::state::command::{Act, Advance, Command, CommandKind, LogMeta, Rejected, Reply};
@@ -8,7 +8,7 @@ use muster_model::ids::{LogIndex, MemberId, Name};
 use crate::engines::{POSTGRES, REDIS, REPLICATED};
 use crate::host::FakeHost;
 
-/// A planted bug: [`Plant::what`] says what each does.
+/// An injected bug. [`Plant::what`] describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plant {
     NoFences,
@@ -44,7 +44,7 @@ pub enum Plant {
 }
 
 impl Plant {
-    /// All of them, with their names.
+    /// The bugs of the main series, with their names for `--plant`.
     pub const ALL: [(&'static str, Self); 27] = [
         ("no-fences", Self::NoFences),
         ("older-plan", Self::OlderPlan),
@@ -82,7 +82,7 @@ impl Plant {
         ("no-cycle-check", Self::NoCycleCheck),
     ];
 
-    /// What it does, as a table of all of them says it.
+    /// Its description in the table of `--plants`.
     #[must_use]
     pub const fn what(self) -> &'static str {
         match self {
@@ -120,7 +120,7 @@ impl Plant {
     }
 }
 
-/// What becomes of an entry before it is applied.
+/// Alters an entry before it is applied.
 #[must_use]
 pub fn on_entry(plant: Plant, state: &State, mut command: Command) -> Command {
     match (plant, &mut command.what) {
@@ -147,7 +147,7 @@ pub fn on_entry(plant: Plant, state: &State, mut command: Command) -> Command {
     command
 }
 
-/// While an update waits for the member that it re-created, the next one is re-created as well.
+/// Re-creates the next member while an update still waits for the previous one.
 fn next_early(state: &State, advance: &mut Advance) {
     let Some(operation) = state.operations.get(&advance.operation) else { return };
     if !operation.kind.is_rollout() || !matches!(operation.step, Step::Settle { .. }) {
@@ -159,7 +159,7 @@ fn next_early(state: &State, advance: &mut Advance) {
     }
 }
 
-/// The leader is re-created where it was another one's turn.
+/// Re-creates the primary in place of the member whose turn it is.
 fn leader_first(state: &State, advance: &mut Advance) {
     for (service, acts) in &mut advance.acts {
         let Some(leader) = outdated_leader(state, service) else { continue };
@@ -171,7 +171,7 @@ fn leader_first(state: &State, advance: &mut Advance) {
     }
 }
 
-/// Who leads and has something new to become. A writer of MariaDB may go first: it hands over at its stop.
+/// The primary, if it has a pending update. MariaDB's writer may go first, because it hands over when it stops.
 fn outdated_leader(state: &State, service: &Name) -> Option<MemberId> {
     let gives_role_away = [POSTGRES, REDIS, REPLICATED].contains(&service.as_str());
     let kind = state.services.get(service).filter(|_| gives_role_away).and_then(kind_of)?;
@@ -181,10 +181,10 @@ fn outdated_leader(state: &State, service: &Name) -> Option<MemberId> {
     leader.map(|(_, (member, _))| member)
 }
 
-/// Applies an entry, and changes what it did.
+/// Applies an entry, and lets the injected bug alter the result.
 ///
 /// # Errors
-/// It is refused.
+/// The entry is rejected.
 pub fn apply(
     plant: Option<Plant>,
     state: &mut State,
@@ -195,7 +195,7 @@ pub fn apply(
     let services = (plant == Some(Plant::OldHosts) && of_host).then(|| state.services.clone());
     let result = muster_core::apply::apply(state, command, meta);
     if let Some(services) = services {
-        // Of services such an entry changes only the version that decisions are fenced with.
+        // In services, such an entry changes only the version that invalidates stale decisions.
         state.services = services;
     }
     if plant == Some(Plant::RefillsEarly) {
@@ -204,8 +204,8 @@ pub fn apply(
     result
 }
 
-/// As if somebody had said of each silent host that it never comes back. The slot is free then: an entry that fills one is not
-/// fenced by who was in it before.
+/// Retires the exclusive members of down hosts without a confirmation. That frees their slots, because an entry that fills a
+/// slot does not check its previous member.
 fn give_up_silent(state: &mut State) {
     let is_exclusive = |name: &Name| {
         let layout = state.services.get(name).and_then(|service| layout_of(name, service));
@@ -219,7 +219,7 @@ fn give_up_silent(state: &mut State) {
     }
 }
 
-/// What an agent does to itself before it takes a plan.
+/// Alters an agent before it receives a plan.
 pub fn on_plan(plant: Option<Plant>, host: &mut FakeHost) {
     if plant == Some(Plant::OlderPlan) {
         host.agent.ledger.plan = None;

@@ -1,31 +1,30 @@
-//! How fast a machine's clocks run. Whatever corrects its wall clock without a jump corrects the monotonic one as well.
+//! Clock drift. Slewing a wall clock also changes the monotonic clock, so one rate applies to both.
 
 use muster_model::time::Millis;
 
 use crate::rng::Rng;
 
 const MILLION: u64 = 1_000_000;
-/// What time servers correct without a jump, in a million.
+/// The largest slew of NTP, in parts per million.
 const SLEWED: u64 = 500;
-/// How wrong a virtual machine's clock runs that is starved or badly calibrated, in a million.
+/// The largest drift of a starved or badly calibrated virtual machine, in parts per million.
 const STARVED: u64 = 100_000;
 
-/// What a clock counts while a million milliseconds pass.
+/// The milliseconds that a clock counts in a million real ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rate(u64);
 
 impl Rate {
-    /// Neither fast nor slow.
     pub const RIGHT: Self = Self(MILLION);
 
-    /// Fast or slow: mostly a little, every fourth much.
+    /// A random drift: up to `STARVED` in one of four cases, and otherwise up to `SLEWED`.
     pub const fn wrong(chance: &mut Rng) -> Self {
         let most = if chance.chance(250) { STARVED } else { SLEWED };
         let off = chance.between(1, most);
         Self(if chance.chance(500) { MILLION + off } else { MILLION - off })
     }
 
-    /// What is counted while so many milliseconds pass.
+    /// The time that this clock measures in `passed` real milliseconds.
     #[must_use]
     pub const fn counted(self, passed: u64) -> Millis {
         let (millions, rest) = (passed / MILLION, passed % MILLION);

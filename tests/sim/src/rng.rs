@@ -1,17 +1,14 @@
-//! The one source of chance: SplitMix64 from the seed. Nothing else in the simulation is random.
+//! The simulation's only source of randomness: a seeded SplitMix64.
 
-/// A generator.
 #[derive(Debug, Clone)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// The generator of a seed.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed ^ 0x6d75_7374_6572_2121)
     }
 
-    /// The next number.
     pub const fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -35,7 +32,7 @@ impl Rng {
         self.below(1_000) < permille
     }
 
-    /// One of them.
+    /// A random element, or `None` if there is none.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
         let at = usize::try_from(self.below(from.len() as u64)).unwrap_or(0);
         from.get(at)

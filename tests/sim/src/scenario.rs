@@ -1,4 +1,4 @@
-//! One seed: a bootstrap, a time of faults and of operators, then fair weather in which everything must come right.
+//! The main series. A seed creates a platform, runs a phase of faults and operator actions, and then requires convergence.
 
 use muster_core::state::command::CommandKind;
 use muster_model::ids::{MemberId, Name};
@@ -15,50 +15,48 @@ use crate::spec::{Platform, has_fencing};
 use crate::world::{FAIR, Weather, World, host_id};
 use crate::{apart, fencing, for_good, late, operators};
 
-/// Length of the time of faults, and of the time in which everything must come right.
+/// The length of the fault phase, and the deadline for convergence, in milliseconds.
 const FAULTS: u64 = 60_000;
 const REPAIR: u64 = 400_000;
-/// A host that is to leave is given up after so long.
+/// The time after which a host's removal is abandoned.
 const LEAVES: u64 = 100_000;
-/// Everything must stay right for this long.
+/// How long the platform must stay converged.
 const QUIET: u64 = 5_000;
-/// Where clocks are wrong another coordinator leads after so long, and none for a moment in between.
+/// In seeds with clock offsets: the interval of leader changes, and the time without a leader in each.
 const LED: u64 = 20_000;
 const LEADERLESS: u64 = 1_500;
 /// Odd seeds run as a group with a coordinator of 0.1, which stores reasons and member flags as text.
 const FORMAT_OF_0_1: u32 = 2;
 
-/// What a seed did.
+/// The statistics of a successful run.
 #[derive(Debug, Default, Clone)]
 pub struct Tally {
-    /// Entries that took effect.
+    /// Applied entries.
     pub entries: u64,
-    /// Entries that were refused.
+    /// Rejected entries.
     pub refused: u64,
-    /// Milliseconds until everything was right again.
+    /// The time from the end of the faults until convergence.
     pub repaired_ms: u64,
-    /// Operations that ran.
     pub operations: u64,
-    /// Words that operators gave.
+    /// The confirmations that operators gave.
     pub words: u64,
-    /// Hosts that left for good.
+    /// Hosts that were permanently removed or lost.
     pub removed: u64,
     /// The outcomes of fences.
     pub fences: Counts,
 }
 
-/// What went wrong.
 #[derive(Debug, Clone)]
 pub struct Failure {
-    /// When, milliseconds.
+    /// Simulated milliseconds.
     pub at: u64,
-    /// What.
+    /// The broken invariant, or what did not converge.
     pub what: String,
-    /// The last lines of the platform's own history.
+    /// The last events, and the final state of operations, members and hosts.
     pub history: Vec<String>,
 }
 
-/// Hosts with nothing on them, and what is asked for in a seed.
+/// Creates a seed's empty hosts, and chooses its services.
 fn begin(seed: u64, plant: Option<Plant>) -> (World, Platform) {
     let mut world = World::new(seed, 3, plant);
     let extra = world.rng.below(3) as usize;
@@ -78,7 +76,7 @@ fn begin(seed: u64, plant: Option<Plant>) -> (World, Platform) {
     (world, platform)
 }
 
-/// What is asked for in a seed.
+/// The services that a seed chooses.
 #[must_use]
 pub fn platform(seed: u64) -> Platform {
     begin(seed, None).1
@@ -87,14 +85,14 @@ pub fn platform(seed: u64) -> Platform {
 /// Runs one seed.
 ///
 /// # Errors
-/// What must never happen did, or what must happen did not.
+/// An invariant was broken, or the platform did not converge.
 pub fn run(seed: u64, plant: Option<Plant>) -> Result<Tally, Failure> {
     let (mut world, platform) = begin(seed, plant);
     let result = play(&mut world, &platform, seed);
     outcome(&world, result)
 }
 
-/// The tally or the failure of a run that ended with this time of repair, or this error.
+/// The result of a run that converged in this time, or ended with this error.
 pub(crate) fn outcome(world: &World, result: Result<u64, String>) -> Result<Tally, Failure> {
     match result {
         Ok(repaired_ms) => Ok(Tally {
@@ -159,7 +157,7 @@ fn history(world: &World) -> Vec<String> {
 fn play(world: &mut World, platform: &Platform, seed: u64) -> Result<u64, String> {
     world.apply_spec(platform.spec("good-0", 2));
     if world.rng.chance(600) {
-        // The others meet their first faults while they are still being formed.
+        // In the other seeds, faults start while the services are still forming.
         world.run(Millis(30_000))?;
     }
     world.weather = Weather {
@@ -170,12 +168,12 @@ fn play(world: &mut World, platform: &Platform, seed: u64) -> Result<u64, String
     let may_ruin = seed.is_multiple_of(5);
     let mut ruin = (seed % 3 == 2).then(|| Rng::new(!seed ^ 2));
     let mut backups = (seed % 7 == 5).then(|| Rng::new(!seed ^ 6));
-    // Long enough for PostgreSQL's lock to change hands while its old holder runs on.
+    // Long enough for PostgreSQL's lock to move while its old holder still runs.
     let cut_off = if seed % 8 == 4 { 22_000 } else { 0 };
-    // The last of more than three hosts leaves for good.
+    // With more than three hosts, the last one may be removed.
     let leaves =
         (seed % 5 == 3 && world.hosts.len() > 3 && platform.can_shrink()).then(|| world.hosts.len() - 1);
-    // A chance of its own: seeds in which nothing is asked stay what they were without it.
+    // A separate generator, so that seeds without prompts keep their sequence.
     let mut attention = Rng::new(!seed ^ 1);
     let mut version = 0;
     let end = world.now + FAULTS;
@@ -227,7 +225,7 @@ fn play(world: &mut World, platform: &Platform, seed: u64) -> Result<u64, String
     Ok(repaired.max(repair(world, platform, None)?))
 }
 
-/// A fourth shard of Redis comes under faults; the repair afterwards takes it away again.
+/// Adds a fourth Redis shard under faults. The following repair removes it again.
 fn reshard(world: &mut World, platform: &Platform) -> Result<(), String> {
     world.apply_spec(platform.spec("good-last", 3));
     let end = world.now + FAULTS;
@@ -244,7 +242,7 @@ pub(crate) fn fault(world: &mut World, may_ruin: bool, cut_off: u64) {
     let now = world.now;
     let mut at = world.rng.below(world.hosts.len() as u64) as usize;
     let span = now + world.rng.between(500, 25_000);
-    // What is half done is rare, and a fault of others says nothing of it.
+    // Unfinished migrations are rare, so faults prefer their hosts.
     let half_done = world.engines.in_between();
     if !half_done.is_empty() && world.rng.chance(500) {
         at = world.rng.pick(&half_done).copied().unwrap_or(at);
@@ -260,7 +258,7 @@ pub(crate) fn fault(world: &mut World, may_ruin: bool, cut_off: u64) {
         14 | 15 => world.lose_leader(now + world.hosts[at].number as u64 * 1_500),
         16 | 17 if world.hosts[at].on(now) => world.hosts[at].restart_agent(now),
         16 | 17 => {}
-        // All at once, back one by one.
+        // A full outage, from which the hosts return at different times.
         18 => {
             for at in 0..world.hosts.len() {
                 let until = now + world.rng.between(500, 5_000);
@@ -271,7 +269,7 @@ pub(crate) fn fault(world: &mut World, may_ruin: bool, cut_off: u64) {
     }
 }
 
-/// A container dies; now and then its data is destroyed with it.
+/// Kills a container, and sometimes destroys its data.
 fn crash(world: &mut World, at: usize, may_ruin: bool) {
     let members: Vec<MemberId> = world.hosts[at].containers.keys().copied().collect();
     let Some(member) = world.rng.pick(&members).copied() else { return };
@@ -294,7 +292,7 @@ fn crash(world: &mut World, at: usize, may_ruin: bool) {
     }
 }
 
-/// Whether the platform bears this loss beside an earlier one: a copy is left, and an etcd has all its other members.
+/// Whether this member's data may be lost in addition to earlier losses: a copy remains, and in etcd both peers are ready.
 fn is_bearable(world: &World, member: MemberId) -> bool {
     let Some(row) = world.state.members.get(&member) else { return false };
     let service = &row.slot.service;
@@ -305,8 +303,8 @@ fn is_bearable(world: &World, member: MemberId) -> bool {
     stays && (!service.as_str().ends_with("-etcd") || whole())
 }
 
-/// Whether another member of the service runs on although it was given up, as one does whose host is back before the new member
-/// has copied anything. It may be the only copy that was counted, and its agent stops it as soon as it hears of that.
+/// Whether a retired member of the service still runs, because its host returned before its replacement had the data. It may
+/// be the only copy that was counted, and its agent stops it with the next plan.
 fn is_beside_given_up(world: &World, service: &Name, member: MemberId) -> bool {
     let runs = |host: &FakeHost, id: MemberId| host.containers.get(&id).is_some_and(|c| c.seen.running());
     let others = world.state.members.of(service).filter(|(id, _)| *id != member);
@@ -314,7 +312,7 @@ fn is_beside_given_up(world: &World, service: &Name, member: MemberId) -> bool {
     given_up.any(|(id, _)| world.hosts.iter().any(|host| runs(host, id)))
 }
 
-/// Now and then an agent begins on an older copy of its directory.
+/// Sometimes restarts an agent from an older copy of its directory.
 fn put_back(world: &mut World, chance: &mut Rng) {
     let at = chance.below(world.hosts.len() as u64) as usize;
     if chance.chance(40) && world.hosts[at].on(world.now) {
@@ -322,13 +320,13 @@ fn put_back(world: &mut World, chance: &mut Rng) {
     }
 }
 
-/// Once in a run the data of a member is destroyed that the others can spare.
+/// Destroys the data of a redundant member, at most once per run.
 fn destroy(world: &mut World, chance: &mut Rng) {
     if !chance.chance(50) || world.hosts.iter().any(|host| !host.ruined.is_empty()) {
         return;
     }
     let has_data = |host: &FakeHost, member: &MemberId| {
-        // Its agent knows that there is something to miss.
+        // Its agent must know that it had data.
         host.agent.member(*member).filter(|plan| plan.has_data)?;
         let row = world.state.members.get(member).filter(|row| row.has_data)?;
         let spare = world.engines.spares(&row.slot.service, *member) && is_bearable(world, *member);
@@ -366,7 +364,7 @@ pub(crate) fn end_faults(world: &mut World, leaves: Option<usize>) {
     }
 }
 
-/// All faults end, the operator wants something that can be had, and everything must come right and stay so.
+/// Ends all faults, applies a good spec, and returns the time until the platform has converged and stays so.
 fn repair(world: &mut World, platform: &Platform, mut leaves: Option<usize>) -> Result<u64, String> {
     let now = world.now;
     end_faults(world, leaves);

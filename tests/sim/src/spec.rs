@@ -1,4 +1,4 @@
-//! What is asked for in one seed: a subset of kinds, and specs that contain them. Decides nothing while it runs.
+//! The services of a seed, and the specs that declare them.
 
 use muster_model::ids::Name;
 use muster_model::spec::PlatformSpec;
@@ -10,11 +10,11 @@ use crate::rng::Rng;
 use crate::uses::{APP, has_uses};
 use crate::world::name;
 
-/// The kinds of one seed.
+/// The kinds and modes that a seed runs.
 #[derive(Debug, Clone, Default)]
 pub struct Platform {
     postgres: bool,
-    /// What PostgreSQL does otherwise than usual.
+    /// PostgreSQL's replication mode, if it is not the default.
     writes: Option<&'static str>,
     mariadb: Option<&'static str>,
     /// Two members of MariaDB and an arbitrator.
@@ -23,14 +23,14 @@ pub struct Platform {
     s3: Option<&'static str>,
     /// S3 has a server on each of five hosts.
     wide: bool,
-    /// Servers of NATS.
+    /// The number of NATS servers.
     nats: Option<u32>,
     /// Replicas and `min_replicas` of a replicated Redis.
     replicated: Option<(u32, u32)>,
     /// It has `defaults: 2`, and its clients run long scripts.
     scripts: bool,
     hosts: usize,
-    /// Lost members are replaced late.
+    /// `replace_after` is 15 minutes instead of 15 seconds.
     patient: bool,
     /// The application uses all other services.
     uses: bool,
@@ -56,8 +56,9 @@ enum Generations {
 }
 
 impl Platform {
-    /// Of a seed: every fourth has PostgreSQL alone, every eighth a replicated Redis alone and every sixteenth one beside others, every
-    /// sixteenth NATS, half of them alone, the rest a random subset of all but that.
+    /// Chooses a seed's services. One seed in 4 has only PostgreSQL, one in 8 only a replicated Redis, and one in 32 only
+    /// NATS. The rest have a random subset of PostgreSQL, MariaDB, Redis and S3, to which one seed in 16 adds a replicated
+    /// Redis, and one in 32 NATS.
     pub fn of(seed: u64, hosts: usize, rng: &mut Rng) -> Self {
         let defaults = match seed % 7 {
             0 => Generations::First,
@@ -70,7 +71,7 @@ impl Platform {
 
     fn kinds_of(seed: u64, hosts: usize, rng: &mut Rng) -> Self {
         let (patient, uses) = (rng.chance(500), has_uses(seed));
-        // Not of the seed's own chance: all other seeds stay what they were without it.
+        // A separate generator, so that other seeds keep their sequence.
         let mut own = Rng::new(!seed);
         if seed.is_multiple_of(4) {
             let writes = match seed % 32 {
@@ -121,13 +122,13 @@ impl Platform {
         }
     }
 
-    /// In most seeds with five hosts on which only S3 has data, it has all five.
+    /// Spreads S3 over five hosts in most five-host seeds in which it is the only stateful service.
     fn widened(self, seed: u64) -> Self {
         let wide = self.s3 == Some("distributed") && self.hosts == 5 && seed % 16 >= 5;
         Self { wide: wide && self.services().len() == 1, ..self }
     }
 
-    /// With one service, by its name, in the mode that has several members, beside the application that is always there.
+    /// The app and one named service, in a mode with several members.
     #[must_use]
     pub fn only(service: &str, hosts: usize) -> Self {
         let is = |name: &str| service == name;
@@ -150,26 +151,25 @@ impl Platform {
         }
     }
 
-    /// A host can leave. A new server of S3 beside others that wait for their update is not had yet, and a server of NATS stays where
-    /// its data is.
+    /// Whether a host can be drained. Replacing an S3 server while its peers await an update is not supported, and a NATS
+    /// server stays with its data.
     #[must_use]
     pub fn can_shrink(&self) -> bool {
         self.s3.is_none() && self.nats.is_none()
     }
 
-    /// A server of S3 that is lost is soon replaced on a spare host.
+    /// Whether a lost S3 server is soon replaced on a spare host.
     #[must_use]
     pub fn replaces_servers(&self) -> bool {
         self.s3 == Some("distributed") && self.hosts > 3 && !self.wide && !self.patient
     }
 
-    /// A cluster of MariaDB is there.
     #[must_use]
     pub fn has_galera(&self) -> bool {
         self.mariadb == Some("ha")
     }
 
-    /// Only PostgreSQL has data, so that hosts can be lost for good.
+    /// Whether PostgreSQL is the only stateful service.
     #[must_use]
     pub fn is_postgres(&self) -> bool {
         let others = self.mariadb.or(self.redis).or(self.s3).is_some()
@@ -178,8 +178,8 @@ impl Platform {
         self.postgres && !others
     }
 
-    /// MariaDB, a replicated Redis or S3 has data, and all data is on several hosts: one of them can be lost for good. Two members of
-    /// MariaDB are too few for that here.
+    /// Whether one host may be lost permanently: the seed has a three-member Galera, a replicated Redis or a distributed S3,
+    /// and no single server, Redis cluster or NATS.
     #[must_use]
     pub fn outlives_a_host(&self) -> bool {
         let galera = self.has_galera() && !self.arbitrated;
@@ -188,7 +188,7 @@ impl Platform {
         copied && !single && self.redis.is_none() && self.nats.is_none()
     }
 
-    /// The only service with data, if it can go on from what two lost hosts leave of it.
+    /// The only stateful service, if it can recover from the loss of two hosts.
     #[must_use]
     pub fn outlives_two_hosts(&self) -> Option<Name> {
         let services = self.services();
@@ -198,26 +198,26 @@ impl Platform {
             // Any two of three hosts have all copies of some shard.
             REDIS => self.redis == Some("cluster") && self.hosts > 3,
             REPLICATED => self.hosts == 3 && self.replicated.is_some_and(|(copies, _)| copies == 2),
-            // Of three servers one is too few for a read.
+            // One of three servers is below the read quorum.
             S3 => self.wide,
             _ => false,
         };
         outlives.then(|| service.clone())
     }
 
-    /// A Redis Cluster has room for another shard.
+    /// Whether there is a Redis cluster, and a host for a fourth shard.
     #[must_use]
     pub fn can_reshard(&self) -> bool {
         self.redis == Some("cluster") && self.hosts > 3
     }
 
-    /// A Redis that may ask an operator for a word is there.
+    /// Whether there is a Redis that may request a confirmation.
     #[must_use]
     pub fn has_redis(&self) -> bool {
         self.redis == Some("cluster") || self.replicated.is_some()
     }
 
-    /// A planted bug is in something that runs here: without that it changes nothing.
+    /// Whether the seed runs the engine and mode that an injected bug affects.
     #[must_use]
     pub fn has(&self, plant: Plant) -> bool {
         match plant {
@@ -243,7 +243,7 @@ impl Platform {
         }
     }
 
-    /// The services that operators meddle with.
+    /// The stateful services, on which operators start operations.
     #[must_use]
     pub fn services(&self) -> Vec<Name> {
         let mut names = Vec::new();
@@ -280,7 +280,7 @@ impl Platform {
         web
     }
 
-    /// The spec with this tag on all images and this many replicas of the program without data.
+    /// The spec with this tag on all images. `replicas` scales the app; 3 also enlarges Redis if there are enough hosts.
     #[must_use]
     pub fn spec(&self, tag: &str, replicas: u32) -> PlatformSpec {
         let update = json!({ "deadline": "20s", "soak": "1s" });

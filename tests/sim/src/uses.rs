@@ -1,5 +1,5 @@
-//! An application that uses other services of its platform: it must be told where those are, and is not made anew when they move.
-//! Judged from what hosts really run.
+//! Checks on an app that uses other services: it must have their current addresses, and must not be re-created when they
+//! move.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -19,15 +19,15 @@ pub const fn has_uses(seed: u64) -> bool {
     seed % 11 == 8
 }
 
-/// The containers of the application so far: hashes by image.
+/// The hash of the app's containers for each image so far.
 #[derive(Debug, Default)]
 pub struct Containers(BTreeMap<String, String>);
 
 impl Containers {
-    /// Takes one in.
+    /// Records a container.
     ///
     /// # Errors
-    /// It is not what was made of this image before, though nothing else of the application ever changes.
+    /// Its hash differs from an earlier one with the same image, although only the app's image ever changes.
     pub fn see(&mut self, container: &Container) -> Result<(), String> {
         let (image, hash) = (&container.made_of.rendered.image, &container.seen.hash);
         if container.seen.slot.service.as_str() != APP {
@@ -44,10 +44,10 @@ impl Containers {
     }
 }
 
-/// A running container, and where it is.
+/// A running container, with its host and member.
 type Running<'a> = (&'a FakeHost, MemberId, &'a Container);
 
-/// Where the application is told that a service is, and it is not; absent = all that it is told is true.
+/// Describes a wrong service address in any of the app's members, if there is one.
 #[must_use]
 pub fn wrongly_told(world: &World) -> Option<String> {
     let uses = world.state.services.get(APP)?.spec.settings.get("uses")?.as_array()?;
@@ -69,7 +69,7 @@ fn running<'a>(world: &'a World, service: &str) -> Vec<Running<'a>> {
     found
 }
 
-/// What one member is told of a service, if the servers are not exactly there: by the connection string, and by the service's name.
+/// Compares a member's connection string and `/etc/hosts` with the addresses of the used service's servers.
 fn wrong_at((host, member, _): &Running<'_>, used: &str, servers: &[Running<'_>]) -> Option<String> {
     let (string, name) = (format!("/muster/{used}/write"), format!(" {used}"));
     let names = file(host, *member, "/etc/hosts").lines();
@@ -85,7 +85,7 @@ fn wrong_at((host, member, _): &Running<'_>, used: &str, servers: &[Running<'_>]
     Some(format!("{APP}: member {member} is told that {used} is at {wrong:?}"))
 }
 
-/// All that are in a text.
+/// All IPv4 addresses in a text.
 fn addresses(text: &str) -> BTreeSet<Ipv4Addr> {
     let words = text.split(|c: char| !c.is_ascii_digit() && c != '.');
     words.filter_map(|word| word.parse().ok()).collect()
@@ -98,7 +98,7 @@ mod tests {
     use crate::rng::Rng;
     use crate::spec::Platform;
 
-    /// Of a replicated Redis with its proxies.
+    /// Seed 74 has a replicated Redis with proxies.
     #[test]
     fn an_application_that_is_told_an_old_address_is_found() {
         let mut world = World::new(74, 3, None);

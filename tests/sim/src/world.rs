@@ -1,4 +1,4 @@
-//! The simulated platform: one replicated state, a leader that comes and goes, links that lose and reorder, fake hosts.
+//! The simulated platform: one replicated state, a changing leader, an unreliable network, and modelled hosts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,17 +28,17 @@ use crate::rng::Rng;
 
 /// Length of one step of the simulation, milliseconds.
 pub const TICK: u64 = 500;
-/// The leader looks at an unchanged state, an agent reports, a plan is sent again: milliseconds.
+/// The intervals for reconciling an unchanged state, for agents' reports, and for resending a plan, in milliseconds.
 const LOOK_EVERY: u64 = 2_000;
 const REPORT_EVERY: u64 = 1_000;
 const RESEND_EVERY: u64 = 2_000;
 
-/// How badly messages travel.
+/// The faults of control plane messages.
 #[derive(Debug, Clone, Copy)]
 pub struct Weather {
-    /// In 1,000.
+    /// Lost messages per 1,000.
     pub lost: u64,
-    /// In 1,000.
+    /// Duplicated messages per 1,000.
     pub doubled: u64,
     /// Longest delay, milliseconds.
     pub delay: u64,
@@ -49,39 +49,35 @@ pub const FAIR: Weather = Weather { lost: 0, doubled: 0, delay: 50 };
 
 /// The simulated platform.
 pub struct World {
-    /// Chance.
     pub rng: Rng,
-    /// Milliseconds since the beginning.
+    /// Simulated milliseconds.
     pub now: u64,
-    /// What the coordinators agreed on.
+    /// The coordinators' replicated state.
     pub state: State,
-    /// The hosts.
     pub hosts: Vec<FakeHost>,
     /// What runs in the containers.
     pub engines: Engines,
-    /// What must never happen.
     pub oracle: Oracle,
     /// The fences so far.
     pub fences: Fences,
-    /// Messages.
     pub weather: Weather,
     /// A host's reports arrive in the order in which they were sent, as on a session's stream.
     pub orders_reports: bool,
     /// There is a leader from this time on.
     pub leader_at: u64,
-    /// The clocks of those who lead; absent = they are all right.
+    /// The coordinators' clocks, or `None` if they are exact.
     pub clocks: Option<Clocks>,
-    /// The leader is lost behind this entry, for so many milliseconds.
+    /// The log index after which the leader is lost, and for how many milliseconds.
     pub loses_leader: Option<(u64, u64)>,
-    /// A bug that is planted to see it caught.
+    /// The injected bug.
     pub plant: Option<Plant>,
     /// The state format for which commands are proposed: 2 while the group has a coordinator of 0.1.
     pub format: u32,
     /// What operators were asked.
     pub questions: Questions,
-    /// Words that operators gave.
+    /// The number of confirmations that operators gave.
     pub words: u64,
-    /// Entries that took effect, and that were refused.
+    /// The numbers of applied and of rejected entries.
     pub entries: (u64, u64),
     tracker: Tracker,
     commands: Vec<(u64, Command)>,
@@ -93,19 +89,19 @@ pub struct World {
     sent: BTreeMap<usize, (u64, u64)>,
     past: Option<State>,
     reconciled: (u64, u64),
-    /// At this entry it found nothing.
+    /// The log index at which reconciliation last found nothing to do.
     settled: Option<LogIndex>,
-    /// At this entry it looked last whether secrets are missing.
+    /// The log index of the last check for missing secrets.
     provided: Option<LogIndex>,
 }
 
-/// The right time.
+/// The exact wall clock at a simulated time.
 #[must_use]
 pub const fn stamp(now: u64) -> Timestamp {
     Timestamp(1_000_000 + now)
 }
 
-/// A name that is known to be good.
+/// Parses a name that is known to be valid.
 #[must_use]
 pub fn name(text: &str) -> Name {
     Name::new(text).expect("a literal name")
@@ -118,7 +114,7 @@ pub fn host_id(number: usize) -> HostId {
 }
 
 impl World {
-    /// The members of a service, each with the place of its host in [`World::hosts`].
+    /// The members of a service, each with its host's index in [`World::hosts`].
     #[must_use]
     pub fn places(&self, service: &str) -> Vec<(MemberId, usize)> {
         let members = self.state.members_of(&name(service)).into_values();
@@ -185,7 +181,6 @@ impl World {
         }
     }
 
-    /// Another host joins.
     pub fn join_host(&mut self) {
         let number = self.hosts.len() + 1;
         let fencing = self.hosts.iter().any(|host| host.fencing);
@@ -193,12 +188,12 @@ impl World {
         self.register(number);
     }
 
-    /// An entry of an operator, agreed on at once. A refusal is an answer, not an error.
+    /// Commits an operator's command at once, and ignores a rejection.
     pub fn enter(&mut self, what: CommandKind) {
         let _ = self.agree(&Command::internal(what));
     }
 
-    /// A spec of an operator.
+    /// Commits an operator's spec at once.
     pub fn apply_spec(&mut self, spec: PlatformSpec) {
         self.enter(CommandKind::ApplySpec { spec: Arc::new(spec), yaml: "".into(), at: None });
     }
@@ -231,7 +226,7 @@ impl World {
         result
     }
 
-    /// One step of everything. The error is what must never happen.
+    /// Advances everything by one tick, and returns any broken invariant.
     pub fn tick(&mut self) -> Result<(), String> {
         self.now += TICK;
         self.hosts_tick();
@@ -282,7 +277,7 @@ impl World {
         }
     }
 
-    /// Sends something as the weather is: lost, late, twice.
+    /// Sends a message, which may be lost, delayed or duplicated.
     fn send<T: Clone>(&mut self, message: T, put: impl Fn(&mut Self, u64, T)) {
         let weather = self.weather;
         if self.rng.chance(weather.lost) {
@@ -356,7 +351,7 @@ impl World {
         }
     }
 
-    /// Engines tell their own ids once.
+    /// Records the system identifiers that a host's agent does not know yet.
     fn told(&mut self, at: usize) {
         let unknown =
             self.hosts[at].agent.ledger.volumes.iter().filter(|(_, known)| known.system_id.is_none());
@@ -391,7 +386,7 @@ impl World {
         }
     }
 
-    /// An agent begins on an older copy of its directory. What was on its way to the run before reaches nobody.
+    /// Restarts an agent from an older copy of its directory. Plans in transit to it are lost.
     pub fn restore_agent(&mut self, at: usize) {
         self.plans.retain(|(_, to, _)| *to != at);
         self.hosts[at].restore_agent(self.now);
@@ -401,7 +396,7 @@ impl World {
         self.leader_at <= self.now
     }
 
-    /// No leader until `until`; the one after it has heard nobody, and late commands of the old one still arrive.
+    /// Removes the leader until `until`. Its successor has seen no heartbeats, and its stale commands still arrive.
     pub fn lose_leader(&mut self, until: u64) {
         let now = self.clock();
         if let Some(clocks) = &mut self.clocks {
@@ -425,7 +420,7 @@ impl World {
         for command in self.tracker.transitions(&self.state, monotonic) {
             let _ = self.agree(&command);
         }
-        // Only an entry can have something need a secret that is not there.
+        // Only a new entry can create the need for a secret.
         if self.provided.replace(self.state.index) != Some(self.state.index) {
             for name in needed_secrets(&self.state) {
                 let sealed = "eA==".to_owned();
@@ -447,7 +442,7 @@ impl World {
         }
     }
 
-    /// As the leader does: at a State at which nothing was found only time can give it something to do.
+    /// Reconciles as the real leader does: if this state had nothing to do before, only time-dependent work is checked.
     fn look(&mut self) -> Vec<Command> {
         let now = self.clock();
         let again = self.settled == Some(self.state.index);
@@ -515,7 +510,7 @@ impl World {
         }
     }
 
-    /// Nothing is on its way.
+    /// Whether no task or operation is open.
     #[must_use]
     pub fn at_rest(&self) -> bool {
         self.state.tasks.is_empty() && self.state.operations.values().all(|op| op.outcome.is_some())
@@ -528,12 +523,12 @@ impl World {
         own.max(self.state.at)
     }
 
-    /// The leader counts silence by a clock that nobody sets.
+    /// The leader's monotonic clock, by which it measures silence.
     fn monotonic(&self, now: u64) -> Timestamp {
         stamp(self.clocks.as_ref().map_or(now, |clocks| clocks.monotonic(now).0))
     }
 
-    /// Lets time pass.
+    /// Ticks for this long.
     pub fn run(&mut self, span: Millis) -> Result<(), String> {
         let end = self.now + span.0;
         while self.now < end {

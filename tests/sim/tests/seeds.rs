@@ -1,4 +1,4 @@
-//! A few seeds hold, are repeatable, and see every planted bug. `muster-sim` runs the many.
+//! A few seeds pass, are reproducible, and catch every injected bug. `muster-sim` runs larger ranges.
 
 use muster_sim::plant::Plant;
 use muster_sim::scenario::{platform, run};
@@ -93,16 +93,19 @@ fn each_safeguard_of_the_release_prevents_a_loss() {
     }
 }
 
-/// Found once, and not met by the first thousand: a replicated Redis whose old master led again before the next one ever did; an update
-/// of S3 that stood still beside an older order; a Redis Cluster that lost a member while it was made; a forgotten master that took writes; a
-/// cold start of MariaDB that passed an emptied volume over; servers of NATS that were stopped too early, in a new service and by a
-/// leader whose clock was ahead; an update of a replicated Redis that waited for what only itself would bring; an agent whose older plan was
-/// put back, which made a member that had moved away; another one that never learned the id of the data that it had; a Redis Cluster
-/// that lost a master between its hash slots and its first meeting; two agents whose older plan was put back, which began on emptied volumes;
-/// an arbitrator whose update waited for a member, and kept the operator from updating that one; the oracle, which had a restart of Redis
-/// wait for a member without directory and hash slots; an update of S3 that stood still beside two older orders; an agent that did not
-/// record new data while Docker was not responding, and later started an S3 server on the emptied volume; the oracle, which
-/// had the update of a Redis replica wait for a primary that lacked only that replica.
+/// Regression seeds. Each once found one of these bugs:
+///
+/// * Replicated Redis: the old master resumed before its successor was promoted; an update waited for its own result.
+/// * Redis cluster: a member was lost during creation; a forgotten master accepted writes.
+/// * Redis cluster: a master was lost between the assignment of its hash slots and its first `CLUSTER MEET`.
+/// * S3: an update stalled behind one earlier stop request, or behind two.
+/// * MariaDB: a cold start skipped an emptied volume; an arbitrator's update blocked that of the member that it awaited.
+/// * NATS: servers were stopped too early, in a new service and by a leader whose clock was ahead.
+/// * Agents with a restored older plan created a member that had moved, or started members on emptied volumes.
+/// * An agent never learned the system identifier of its data.
+/// * An agent did not record new data while Docker was not responding, and later started S3 on the emptied volume.
+/// * The oracle made a Redis restart wait for a member without data and hash slots.
+/// * The oracle made the update of a Redis replica wait for a primary that lacked only that replica.
 #[test]
 fn found_seeds_hold() {
     for seed in [
@@ -140,7 +143,7 @@ fn one_seed_is_one_run() {
     );
 }
 
-/// The seed that caught each bug last; another one is looked for if it does so no more.
+/// The seed that last caught each bug. If it no longer does, the test searches for another.
 const CAUGHT: [u64; 27] =
     [15, 3, 24, 68, 7, 0, 2, 14, 9, 55, 61, 725, 4, 28, 48, 28, 28, 100, 15, 31, 2, 2, 263, 103, 3, 3, 3];
 
@@ -158,7 +161,7 @@ fn every_planted_bug_is_caught() {
 
 type Has = fn(&Platform) -> bool;
 
-/// `--plants` runs no seed that lacks what a bug is in. Here the engine is there, in another mode.
+/// `--plants` skips seeds that a bug cannot affect. This checks seeds that have the engine in another mode.
 #[test]
 fn a_bug_of_another_mode_changes_nothing() {
     let cases: [(Has, &[Plant]); 2] = [

@@ -11,7 +11,7 @@ use crate::host::{Container, FakeHost};
 use crate::uses::APP;
 use crate::world::{World, name};
 
-/// What is remembered from one look to the next.
+/// State that the checks keep between ticks.
 #[derive(Debug, Default)]
 pub struct Checks {
     /// The images whose migration has exited with code 0.

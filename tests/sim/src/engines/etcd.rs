@@ -1,5 +1,5 @@
-//! The fake etcd: its list of members, its quorum, its leader, and the files that fill up. Ground truth for the rules that there
-//! is one cluster, that its list is changed only by a majority of it, and that a member is defragmented only while all others serve.
+//! A model of etcd: membership, quorum, leadership and database size. It checks that there is only one cluster, that only a
+//! majority changes the membership, and that a member is defragmented only while all others serve.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{ETCD, links, serves};
 use crate::host::{Container, FakeHost};
 
-/// One row of the cluster's list.
+/// An entry of the member list.
 #[derive(Debug, Clone)]
 struct Row {
     id: u64,
@@ -20,24 +20,24 @@ struct Row {
     learner: bool,
 }
 
-/// Size of a file in MiB that holds nothing but Patroni's keys.
+/// The size in MiB of a database with only Patroni's keys.
 const KEYS: u64 = 2;
-/// Somebody writes into etcd by mistake: what was written is deleted again the first time, and fills the files the second time.
+/// Accidental bulk writes, as time and resulting size in MiB. The first is deleted again; the second exhausts the quota.
 const SPILLS: [(u64, u64); 2] = [(25_000, 200), (50_000, QUOTA)];
 const QUOTA: u64 = 512;
-/// How long a member answers nobody while it copies its keys into a new file.
+/// How long a member is unresponsive during defragmentation.
 const COPIES: u64 = 1_500;
 
-/// A member's file.
+/// A member's database file.
 #[derive(Debug, Clone, Copy)]
 struct File {
-    /// In MiB, with what is free in it.
+    /// In MiB, including free pages.
     on_disk: u64,
     in_use: u64,
     blocked_until: u64,
 }
 
-/// The list, as a majority agrees on it, and who leads.
+/// The committed member list and the leader.
 #[derive(Debug, Default)]
 pub struct Locks {
     rows: Vec<Row>,
@@ -48,13 +48,12 @@ pub struct Locks {
     elected_at: u64,
     files: BTreeMap<MemberId, File>,
     spilled: usize,
-    /// The alarm: nothing is written any more.
+    /// The `NOSPACE` alarm, which blocks all writes.
     pub full: bool,
-    /// What must never happen, and did.
+    /// A broken invariant, which the next tick returns.
     broken: Option<String>,
 }
 
-/// Whether the container is one of etcd.
 pub fn is_etcd(container: &Container) -> bool {
     container.seen.slot.service.as_str().ends_with("-etcd")
 }
@@ -84,7 +83,8 @@ impl Locks {
         self.rows.iter().find(|row| row.name == name)
     }
 
-    /// Gives a fresh member its place: the first ones write the list, later ones must find themselves in it.
+    /// Starts a member without data, and returns whether it joined. Initial members create the member list; later ones must
+    /// already be in it.
     pub fn start(&mut self, container: &Container) -> Result<bool, String> {
         let pairs: Vec<(&str, &str)> =
             config(container, "initial-cluster").split(',').filter_map(|pair| pair.split_once('=')).collect();
@@ -114,7 +114,7 @@ impl Locks {
         Ok(true)
     }
 
-    /// A running member with a vote or without one; one that was taken off the list is nobody.
+    /// The voters and learners that run on a host. Removed members do not count.
     fn alive<'a>(&'a self, host: &'a FakeHost, now: u64) -> impl Iterator<Item = &'a Row> {
         let here = host.containers.iter().filter(move |(id, c)| {
             is_etcd(c) && serves(c, now) && host.volumes.get(id).is_some_and(|volume| volume.data)
@@ -122,7 +122,7 @@ impl Locks {
         here.filter_map(|(_, container)| self.row(container))
     }
 
-    /// Whether a host reaches a majority of the members with a vote.
+    /// Whether a host reaches a majority of the voters, and no election is in progress.
     pub fn quorum(&self, hosts: &[FakeHost], from: &FakeHost, now: u64) -> bool {
         let near = hosts.iter().filter(|host| host.on(now) && connects(from, host, now));
         let alive = near.flat_map(|host| self.alive(host, now)).filter(|row| !row.learner).count();
@@ -142,7 +142,7 @@ impl Locks {
         self.spilled = SPILLS.len();
     }
 
-    /// The members that have every key, given which hosts reach a majority.
+    /// The members that are up to date. `quorum` says for each host whether it reaches a majority.
     pub fn in_step(&self, hosts: &[FakeHost], quorum: &[bool], now: u64) -> Vec<MemberId> {
         let near = hosts.iter().zip(quorum).filter(|(host, quorum)| host.on(now) && **quorum);
         let here = near.flat_map(|(host, _)| {
@@ -152,7 +152,7 @@ impl Locks {
         here.filter(|(_, container)| self.row(container).is_some()).map(|(id, _)| *id).collect()
     }
 
-    /// Makes the member of a stopped container the only one of its cluster.
+    /// Forces a new cluster that consists of this stopped member alone.
     pub fn begin_anew(&mut self, hosts: &[FakeHost], at: usize, member: MemberId) -> Result<(), String> {
         let container = hosts[at].containers.get(&member).ok_or("it was never started")?;
         if !hosts[at].volumes.get(&member).is_some_and(|volume| volume.data) {
@@ -169,7 +169,7 @@ impl Locks {
         Ok(())
     }
 
-    /// One moment, given which hosts reach a majority: who leads, and what the files hold.
+    /// Elects a leader if needed, and applies the bulk writes. `quorum` says for each host whether it reaches a majority.
     pub fn tick(&mut self, hosts: &[FakeHost], quorum: &[bool], now: u64) -> Result<(), String> {
         let has_data = |id: &MemberId| hosts.iter().any(|host| host.volumes.get(id).is_some_and(|v| v.data));
         self.files.retain(|id, _| has_data(id));
@@ -193,7 +193,7 @@ impl Locks {
         self.broken.take().map_or(Ok(()), Err)
     }
 
-    /// Whether a host can write: it reaches a majority, and that one has room.
+    /// Whether a host reaches a majority, and no alarm is raised.
     pub fn takes_writes(&self, hosts: &[FakeHost], from: &FakeHost, now: u64) -> bool {
         !self.full && self.quorum(hosts, from, now)
     }
@@ -202,12 +202,12 @@ impl Locks {
         self.files.get(&member).copied().unwrap_or(File { on_disk: KEYS, in_use: KEYS, blocked_until: 0 })
     }
 
-    /// Whether the container is a member with a vote.
+    /// Whether the container is a voter.
     pub fn votes(&self, container: &Container) -> bool {
         self.row(container).is_some_and(|row| !row.learner)
     }
 
-    /// Whether the container is a member without one.
+    /// Whether the container is a learner.
     pub fn learns(&self, container: &Container) -> bool {
         self.row(container).is_some_and(|row| row.learner)
     }
@@ -218,7 +218,7 @@ impl Locks {
         near.flat_map(|host| self.alive(host, now)).any(|row| row.id == id)
     }
 
-    /// A call to the member on this host.
+    /// Handles a request to a member's cluster API.
     pub fn call(
         &mut self,
         hosts: &[FakeHost],
@@ -271,7 +271,7 @@ impl Locks {
         Ok(self.list())
     }
 
-    /// What `etcdctl endpoint status --cluster` prints; one that cannot be reached is an error.
+    /// The output of `etcdctl endpoint status --cluster`, which fails if any member is unreachable.
     pub fn status(&self, hosts: &[FakeHost], at: usize, now: u64) -> Result<String, String> {
         let near = hosts.iter().filter(|host| host.on(now) && connects(&hosts[at], host, now));
         let here = near.flat_map(|host| host.containers.iter().filter(|(_, c)| serves(c, now)));
@@ -316,7 +316,7 @@ impl Locks {
             _ if !quorum => return Err("no leader".to_owned()),
             Some("compaction") => self.files.values_mut().for_each(|file| file.in_use = KEYS),
             Some("alarm") => {
-                // One that was taken off the list raises none, whatever its disk still holds.
+                // A removed member raises no alarm, even if its file is still full.
                 let mut listed =
                     hosts.iter().flat_map(|host| &host.containers).filter(|(_, c)| self.row(c).is_some());
                 self.full = listed.any(|(id, _)| self.file(*id).on_disk >= QUOTA);
@@ -326,7 +326,7 @@ impl Locks {
         Ok(String::new())
     }
 
-    /// What the probes of a member say.
+    /// The name, success and body of each of a member's probes.
     pub fn probes(
         &self,
         hosts: &[FakeHost],

@@ -1,4 +1,5 @@
-//! What agents ask before they stop a member, and when one has stopped: of the engines as they truly are at that moment.
+//! The guards that agents check before they stop a member, and the releases after one has stopped. Both see the engines'
+//! current state.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -11,22 +12,22 @@ use serde_json::{Map, Value};
 use super::{Engines, Moment, Said, Which, answer, reach, which, yes};
 use crate::host::FakeHost;
 
-/// What engines answered to the steps of a host that are due.
+/// The engines' responses to a host's due steps.
 #[derive(Debug, Default)]
 pub struct Replies {
-    /// Members that are not stopped now, with the names of the guards that do not hold.
+    /// Members whose stop is refused, each with the name of the failed guard.
     pub refused: BTreeMap<MemberId, String>,
-    /// Stopped members whose role another one was asked to take, and whether it did.
+    /// Stopped members for which a failover was requested, and whether the request succeeded.
     pub released: BTreeMap<MemberId, bool>,
 }
 
 impl Engines {
-    /// Asks for the steps of a host that are due.
+    /// Evaluates the guards and releases of a host's due steps.
     pub fn reply(&mut self, moment: &mut Moment<'_>, at: usize) -> Replies {
         Replies { refused: self.refusals(moment.hosts, at, moment.now), released: self.releases(moment, at) }
     }
 
-    /// Members of Redis that stopped by themselves: guard and request go to another one.
+    /// Runs the releases of crashed Redis cluster members. The guard and the request both go to another member.
     fn releases(&mut self, moment: &mut Moment<'_>, at: usize) -> BTreeMap<MemberId, bool> {
         let host = &moment.hosts[at];
         let due = host.steps.iter().filter(|(end, _)| *end <= moment.now).map(|(_, step)| step);
@@ -48,7 +49,7 @@ impl Engines {
         done
     }
 
-    /// Members of a host that are about to be stopped and whose guards do not hold, with the guards' names.
+    /// The members whose due stop fails its guard, each with the guard's name.
     fn refusals(&self, hosts: &[FakeHost], at: usize, now: u64) -> BTreeMap<MemberId, String> {
         let due = hosts[at].steps.iter().filter(|(end, _)| *end <= now).map(|(_, step)| step);
         let stops = due.filter(|step| matches!(step.kind, StepKind::Stop { .. }));
@@ -60,7 +61,7 @@ impl Engines {
         stops.filter_map(refused).collect()
     }
 
-    /// Why a guard does not hold.
+    /// Why a guard fails, or `None` if it passes.
     pub(super) fn refused(
         &self,
         hosts: &[FakeHost],
@@ -71,7 +72,7 @@ impl Engines {
     ) -> Option<String> {
         let service = hosts[at].containers.get(&member).map(|c| which(&c.seen.slot.service));
         if service == Some(Which::Postgres) && matches!(guard.probe.ask, Ask::Http(_)) {
-            // Of a switchover, or of a change of etcd's list: their models judge it themselves.
+            // These guard a switchover or a change of etcd's membership, which the models check themselves.
             return None;
         }
         let seen = answer(self.ask(hosts, at, member, &guard.probe.ask, now));
@@ -79,7 +80,7 @@ impl Engines {
             .then(|| format!("guard `{}` failed; response: {}", guard.name, seen.body))
     }
 
-    /// The same request to members on other hosts too.
+    /// Sends one request to each address, and returns the successful responses by name.
     pub(super) fn ask_each(
         &self,
         hosts: &[FakeHost],

@@ -1,5 +1,5 @@
-//! What runs inside the containers, one folder for each fake engine. This is ground truth: the core sees it only through
-//! probes and tasks, as late and as wrong as the network lets them be.
+//! Models of the engines inside the containers. They are the ground truth: the core sees them only through probes and tasks,
+//! whose results the network may delay, lose or reorder.
 
 pub mod etcd;
 mod guards;
@@ -28,17 +28,17 @@ use crate::host::{Container, FakeHost};
 use crate::plant::Plant;
 use crate::rng::Rng;
 
-/// Names of the services; of a container it tells the engine.
+/// The PostgreSQL service. A container's service name selects its model.
 pub const POSTGRES: &str = "pg-main";
-/// Its lock keeper.
+/// Patroni's etcd.
 pub const ETCD: &str = "pg-main-etcd";
-/// Galera, or one server alone.
+/// Galera, or a single server.
 pub const MARIADB: &str = "maria";
-/// The third vote of two servers.
+/// The arbitrator of a two-member Galera cluster.
 pub const ARBITRATOR: &str = "maria-arbitrator";
-/// A cluster, or one server alone.
+/// A Redis cluster, or a single server.
 pub const REDIS: &str = "cache";
-/// One master and its replicas.
+/// Redis with `mode: replicated`.
 pub const REPLICATED: &str = "session";
 /// NATS with JetStream.
 pub const NATS: &str = "bus";
@@ -47,13 +47,11 @@ pub const S3: &str = "store";
 /// Traefik.
 pub const GATEWAY: &str = "edge";
 
-/// The simulated time, chance and hosts of one step.
+/// The hosts, time and random generator of one tick.
 pub struct Moment<'a> {
-    /// The hosts.
     pub hosts: &'a mut [FakeHost],
-    /// Milliseconds since the beginning.
+    /// Simulated milliseconds.
     pub now: u64,
-    /// Chance.
     pub rng: &'a mut Rng,
 }
 
@@ -67,7 +65,7 @@ impl Moment<'_> {
     }
 }
 
-/// What an engine says: an answer, or an error.
+/// The body of an engine's response, or its error.
 pub type Said = Result<String, String>;
 
 fn yes(text: impl Into<String>) -> Said {
@@ -78,7 +76,6 @@ fn no(text: impl Into<String>) -> Said {
     Err(text.into())
 }
 
-/// Which engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Which {
     Postgres,
@@ -103,7 +100,7 @@ fn which(service: &Name) -> Which {
     }
 }
 
-/// Runs, and its program had time to begin; a bad image never does.
+/// Whether the container runs and has finished starting. With a bad image it never does.
 #[must_use]
 pub fn serves(container: &Container, now: u64) -> bool {
     container.seen.running()
@@ -111,7 +108,7 @@ pub fn serves(container: &Container, now: u64) -> bool {
         && !container.made_of.rendered.image.contains("bad")
 }
 
-/// Members on these hosts reach each other.
+/// Whether members on these hosts reach each other.
 #[must_use]
 pub fn reach(a: &FakeHost, b: &FakeHost, now: u64) -> bool {
     let is_open = |from: &FakeHost, to: &FakeHost| {
@@ -126,7 +123,7 @@ pub fn links(a: &FakeHost, b: &FakeHost, service: &str, now: u64) -> bool {
     a.number == b.number || (reach(a, b, now) && !a.refuses(b, service) && !b.refuses(a, service))
 }
 
-/// The members of a service that run, with their host's place.
+/// The serving members of a service, each with its host's index.
 fn runs(hosts: &[FakeHost], service: &str, now: u64) -> Vec<(MemberId, usize)> {
     let mut found = Vec::new();
     for (at, host) in hosts.iter().enumerate().filter(|(_, host)| host.on(now)) {
@@ -137,7 +134,7 @@ fn runs(hosts: &[FakeHost], service: &str, now: u64) -> Vec<(MemberId, usize)> {
     found
 }
 
-/// A file as the running member sees it: the agent keeps those up to date that need no new container.
+/// A file as the running member sees it. The agent updates files in place unless they need a new container.
 pub(crate) fn file<'a>(host: &'a FakeHost, member: MemberId, path: &str) -> &'a str {
     let in_plan = |plan: &'a MemberPlan| plan.rendered.files.iter().find(|file| file.path == path);
     let planned = host.agent.member(member).and_then(in_plan);
@@ -161,7 +158,6 @@ pub struct Engines {
 }
 
 impl Engines {
-    /// With a planted bug, or without.
     #[must_use]
     pub fn new(plant: Option<Plant>) -> Self {
         Self {
@@ -176,10 +172,10 @@ impl Engines {
         }
     }
 
-    /// One moment.
+    /// Advances all models by one tick.
     ///
     /// # Errors
-    /// What must never happen, if it did.
+    /// An invariant was broken.
     pub fn tick(&mut self, moment: &mut Moment<'_>) -> Result<(), String> {
         self.settings.tick(moment.hosts, self.postgres.primary(), moment.now)?;
         self.postgres.tick(moment.hosts, moment.now)?;
@@ -190,7 +186,7 @@ impl Engines {
         self.s3.tick(moment)
     }
 
-    /// A container is told to stop, politely.
+    /// Shuts a container's server down cleanly.
     pub fn stop(&mut self, container: &Container, now: u64) {
         let member = container.seen.member;
         match which(&container.seen.slot.service) {
@@ -204,12 +200,12 @@ impl Engines {
         }
     }
 
-    /// Lets another member take over from one that stopped.
+    /// Releases the leader key of a stopped PostgreSQL member, and returns whether it did.
     pub fn release(&mut self, member: MemberId, anyway: bool) -> bool {
         self.postgres.release(member, anyway)
     }
 
-    /// Whether a container truly does what its role asks.
+    /// Whether a container is really ready, regardless of what the core has observed.
     #[must_use]
     pub fn ready(&self, hosts: &[FakeHost], host: &FakeHost, member: MemberId, now: u64) -> bool {
         let Some(container) = host.containers.get(&member).filter(|c| serves(c, now)) else { return false };
@@ -232,7 +228,7 @@ impl Engines {
         self.ready(hosts, host, member, now) || self.replicated.awaits_replicas(member, now) && runs()
     }
 
-    /// What the probes of a container say.
+    /// Runs a container's probes.
     #[must_use]
     pub fn probes(&self, hosts: &[FakeHost], at: usize, member: MemberId, now: u64) -> Vec<ProbeResult> {
         let host = &hosts[at];
@@ -256,7 +252,7 @@ impl Engines {
         probes.collect()
     }
 
-    /// The engine's own id, as its plan asks for it.
+    /// The database's system identifier, if the member's plan has a probe for it.
     #[must_use]
     pub fn system_id(&self, hosts: &[FakeHost], at: usize, member: MemberId, now: u64) -> Option<String> {
         let container = hosts[at].containers.get(&member).filter(|c| serves(c, now))?;
@@ -309,7 +305,7 @@ impl Engines {
         self.postgres.continue_releases(hosts, at, now)
     }
 
-    /// Does a task: asks its guard, then acts.
+    /// Checks a task's guard, and runs the task.
     fn task(&mut self, moment: &mut Moment<'_>, at: usize, task: &Task) -> TaskOutcome {
         let now = moment.now;
         if let Some(why) =
@@ -388,7 +384,7 @@ impl Engines {
         }
     }
 
-    /// Whether the data of this member is on others too, so that its loss alone loses nothing.
+    /// Whether other members have this member's data, so that it can be destroyed without loss.
     #[must_use]
     pub fn spares(&self, service: &Name, member: MemberId) -> bool {
         match which(service) {
@@ -396,20 +392,20 @@ impl Engines {
             Which::Mariadb => self.mariadb.spares(member),
             Which::Redis => self.redis.spares(member),
             Which::Replicated => self.replicated.spares(member),
-            // A new server beside the old one's vote is not simulated.
+            // Replacing a NATS server is not modelled.
             Which::Nats => false,
             Which::S3 => self.s3.spares(member),
             Which::Plain => self.postgres.spares(member),
         }
     }
 
-    /// Whether the member's data was on others, who have lost it.
+    /// Whether the member is a Redis cluster replica whose master has lost its data.
     #[must_use]
     pub fn is_last_copy(&self, service: &Name, member: MemberId) -> bool {
         which(service) == Which::Redis && self.redis.is_last_copy(member)
     }
 
-    /// Destroys the data of a stopped member, but not its identity, if its kind can be hit so.
+    /// Destroys a stopped member's data but keeps its identity. Returns false if its model does not support that.
     pub fn empty(&mut self, service: &Name, member: MemberId) -> bool {
         match which(service) {
             Which::Redis => self.redis.empty(member),
@@ -419,18 +415,18 @@ impl Engines {
         true
     }
 
-    /// Hosts whose loss leaves something half done.
+    /// The hosts that take part in an unfinished hash slot migration.
     #[must_use]
     pub fn in_between(&self) -> Vec<usize> {
         self.redis.moving()
     }
 
-    /// An operator says that a host is off, or that what it has does not matter.
+    /// Records an operator's confirmation that a host is off, or that its Redis data may be lost.
     pub fn word(&mut self, host: usize, now: u64) {
         self.replicated.word(host, now);
     }
 
-    /// An operator says that hosts are gone for good, and that the last rows of PostgreSQL may be lost with them.
+    /// Records an operator's confirmation that PostgreSQL may lose the rows that only removed hosts have.
     pub fn off_for_good(&mut self, hosts: &[FakeHost]) {
         self.postgres.without(hosts);
     }
@@ -468,17 +464,17 @@ impl Engines {
         self.postgres.locks.skip_spills();
     }
 
-    /// Hosts are about to be lost, and all members of MariaDB are in step: what they have received is not lost with the others.
+    /// Flushes what synced MariaDB members have received, so that a following host loss may not lose it.
     pub fn write_down(&mut self) {
         self.mariadb.write_down();
     }
 
-    /// An operator says that MariaDB is to begin without what only a lost volume had.
+    /// Records an operator's confirmation that MariaDB may lose the rows that only lost volumes had.
     pub fn begin_without(&mut self) {
         self.mariadb.begin_without();
     }
 
-    /// What is still missing in the engines themselves when everything should be right.
+    /// Why some engine has not converged, if one has not.
     #[must_use]
     pub fn missing(&self, hosts: &[FakeHost]) -> Option<String> {
         let postgres = || (!self.postgres.whole()).then(|| "no synchronous standby streams".to_owned());
@@ -491,7 +487,7 @@ impl Engines {
     }
 }
 
-/// An error begins with its code, if there is an answer at all.
+/// Converts a response to a probe's answer. An error starts with its HTTP status, if the server responded.
 fn answer(said: Said) -> Answer {
     let code = said
         .as_ref()

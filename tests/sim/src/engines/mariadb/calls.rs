@@ -1,4 +1,4 @@
-//! What the fake member answers: its state over HTTP, programs in its container, one-shots on its volume.
+//! The interface of a modelled MariaDB member: its HTTP status, commands in its container, and one-shots on its volume.
 
 use muster_model::ids::MemberId;
 use muster_model::plan::Ask;
@@ -10,7 +10,7 @@ use super::{Galera, View};
 use crate::engines::{Said, no, yes};
 use crate::plant::Plant;
 
-/// A server that never answered is taken to join for this long.
+/// For this long after its start, a server that has never responded is reported as `Joining`.
 const BEGINS: u64 = 20_000;
 const BEAT_STALE: u64 = 3_000;
 const NO_HISTORY: &str = "00000000-0000-0000-0000-000000000000";
@@ -20,10 +20,10 @@ fn uuid(history: u32) -> String {
 }
 
 impl Galera {
-    /// The answer to a question over HTTP.
+    /// Responds to a probe.
     pub fn ask(&self, member: MemberId, ask: &Ask, now: u64) -> Said {
         if self.processes.get(&member).is_some_and(|process| process.arbiter) {
-            // It listens.
+            // An arbitrator only accepts connections.
             return if matches!(ask, Ask::Tcp { .. }) { yes("") } else { no("no answer") };
         }
         let (Ask::Http(ask), Some(process)) = (ask, self.processes.get(&member)) else {
@@ -80,7 +80,7 @@ impl Galera {
         .to_string()
     }
 
-    /// A program in a running container.
+    /// Runs a command in a running container.
     pub fn exec(&mut self, member: MemberId, argv: &[String]) -> Said {
         let verb = argv.last().map_or("", String::as_str);
         let process = self.processes.get(&member).filter(|process| process.stage == Stage::Synced);
@@ -88,7 +88,7 @@ impl Galera {
         match (verb, view.and_then(|id| self.views.get_mut(&id))) {
             ("take", Some(view)) if view.missing_since.is_none() => {
                 view.at = self.rows.write(view.at, member);
-                // Whoever asks is answered when the row is on its disk.
+                // The command returns only when the row is on this member's disk.
                 let at = view.at;
                 for id in view.members.clone() {
                     if let Some(process) = self.processes.get_mut(&id).filter(|p| p.stage == Stage::Synced) {
@@ -118,7 +118,7 @@ impl Galera {
         yes("marked")
     }
 
-    /// A program on the volume of a stopped member.
+    /// Runs a one-shot on the volume of a stopped member.
     pub fn one_shot(&mut self, member: MemberId, command: &[String], now: u64) -> Said {
         if let [.., verb, identity] = command
             && verb == "convert"

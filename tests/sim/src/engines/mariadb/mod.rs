@@ -1,6 +1,6 @@
-//! The fake MariaDB with Galera: views and their quorum, positions, histories, joiners and donors, the one row that says
-//! who writes, and what the image's program does before a start. Ground truth: an acknowledged row is never lost, two
-//! components never both acknowledge, a database is made once.
+//! A model of MariaDB with Galera: views and quorum, positions, histories (cluster UUIDs), joiners and donors, the row that
+//! names the writer, and the supervisor's startup logic. It checks that no acknowledged row is lost, that two components
+//! never both acknowledge, and that the database is initialized only once.
 
 mod calls;
 mod process;
@@ -19,70 +19,68 @@ use self::views::Group;
 use super::{ARBITRATOR, MARIADB, Moment, file, runs};
 use crate::plant::Plant;
 
-/// Silence after which the others put a member out of their view.
+/// The silence after which a member is evicted from the view.
 const SUSPECT: u64 = 5_000;
-/// A server that fell out of its view is started anew after this.
+/// The time after which a server that lost its primary component is restarted.
 const APART: u64 = 5_000;
-/// A mark is good for this long.
+/// How long a bootstrap mark is valid.
 const MARKED: u64 = 600_000;
-/// Longest wait of a returned member until the others have missed it.
+/// The longest time that a restarted member waits for its eviction from the old view.
 const MISSED: u64 = 40_000;
-/// Making the database, taking what was missed, taking a whole copy: milliseconds.
+/// The durations of initialization, incremental state transfer and full state transfer, in milliseconds.
 const MAKING: u64 = 2_000;
 const CATCH_UP: u64 = 1_000;
 const COPY: (u64, u64) = (2_000, 6_000);
 
-/// What is in a member's directory.
+/// A member's data directory.
 #[derive(Debug, Clone, Default)]
 struct Disk {
-    /// How far it is; none = no history, or a copy that was cut off.
+    /// Its position. `None` without a history, or during an incomplete full state transfer.
     at: Option<Row>,
-    /// The last view, as long as it was not left politely.
+    /// The saved last view, which a clean shutdown removes.
     view: Option<LastView>,
-    /// The last view of which it had everything.
+    /// The last view for which it has every row committed before that view.
     whole: Option<u64>,
-    /// It left last of all, politely.
+    /// It was the last member to shut down cleanly.
     last_to_stop: bool,
-    /// The next start may begin the cluster anew from here; when that was said.
+    /// A bootstrap mark: the position from which the next start may bootstrap the cluster, and when it was set.
     mark: Option<(Row, u64)>,
     /// It was last written without Galera, so it has no position.
     standalone: bool,
 }
 
-/// A component with a majority.
+/// A primary component.
 #[derive(Debug, Clone)]
 struct View {
     members: Group,
-    /// The last row before it.
+    /// The last row committed before this view.
     begun: Row,
     at: Row,
     missing_since: Option<u64>,
 }
 
-/// The cluster.
 #[derive(Debug, Default)]
 pub struct Galera {
     plant: Option<Plant>,
     rows: Rows,
     disks: BTreeMap<MemberId, Disk>,
     processes: BTreeMap<MemberId, Process>,
-    /// Members that only vote, running or not.
+    /// The arbitrators, including stopped ones.
     arbiters: BTreeSet<MemberId>,
     views: BTreeMap<u64, View>,
     last_view: u64,
     histories: u32,
     acknowledged: Option<Row>,
-    /// The newest row that no word gives up: every disk has it.
+    /// The newest row that every disk has, which no confirmation may lose.
     kept: Option<Row>,
 }
 
 impl Galera {
-    /// With a planted bug, or without.
     pub fn new(plant: Option<Plant>) -> Self {
         Self { plant, ..Self::default() }
     }
 
-    /// One moment.
+    /// Advances the model by one tick, and returns any broken invariant.
     pub fn tick(&mut self, moment: &mut Moment<'_>) -> Result<(), String> {
         let mut running = runs(moment.hosts, MARIADB, moment.now);
         running.extend(runs(moment.hosts, ARBITRATOR, moment.now));
@@ -116,7 +114,7 @@ impl Galera {
         self.write(&groups, moment)
     }
 
-    /// What the image's program reads before it starts the server.
+    /// Starts a process, in the stage that the supervisor chooses from its configuration and data.
     fn begin(&mut self, moment: &Moment<'_>, member: MemberId, at: usize) {
         let host = &moment.hosts[at];
         let Some(container) = host.containers.get(&member) else { return };
@@ -147,7 +145,7 @@ impl Galera {
         self.processes.insert(member, process);
     }
 
-    /// Databases are made, clusters begun, and returned members wait until they were missed.
+    /// Advances the startup stages: initialization, bootstrap, and the wait for eviction.
     fn starts(&mut self, moment: &mut Moment<'_>) -> Result<(), String> {
         let members: Vec<MemberId> = self.processes.keys().copied().collect();
         for member in members {
@@ -176,8 +174,8 @@ impl Galera {
         Ok(())
     }
 
-    /// Nobody that it reaches still has it in its view, or it waited long enough. Its own last view is forgotten if others have
-    /// one, or if it may be behind it.
+    /// Whether no reachable peer still has the member in its view, or the wait has timed out. If so, its saved view is
+    /// discarded when a peer has a live view, or when it may lack rows from before the saved one.
     fn is_missed(&mut self, moment: &Moment<'_>, member: MemberId, late: bool) -> bool {
         let me = &self.processes[&member];
         let views: Vec<u64> = self
@@ -198,8 +196,8 @@ impl Galera {
         true
     }
 
-    /// A server that serves nothing without the others is ended by its parent, which starts it anew: so it is one of those that
-    /// find their last view again. One that never answered waits on.
+    /// The supervisor restarts a server that lost its primary component, so that it can recover the saved view with other
+    /// restarted members. A server that has never responded keeps waiting.
     fn start_anew(&self, moment: &mut Moment<'_>) {
         for (member, process) in &self.processes {
             let serves_none = process.stage == Stage::Apart && process.looked && !process.arbiter;
@@ -212,8 +210,8 @@ impl Galera {
         }
     }
 
-    /// Whether a mark allows it to begin the cluster anew: not an old one, nor beside somebody who has begun or is about to. It is used
-    /// up in any case.
+    /// Consumes the bootstrap mark, and returns whether it is valid: it has not expired, matches the position, and no
+    /// reachable peer has a view or is bootstrapping.
     fn begins_by_mark(&mut self, moment: &Moment<'_>, member: MemberId) -> bool {
         let lies = self.plant == Some(Plant::PositionLies);
         let me = &self.processes[&member];
@@ -241,7 +239,7 @@ impl Galera {
         Ok(())
     }
 
-    /// A cluster is begun anew: never beside another one, never from behind a volume that can be read.
+    /// Checks a bootstrap: no other primary component may exist, and no readable volume may be ahead.
     fn judge_begin(&self, moment: &Moment<'_>, member: MemberId) -> Result<(), String> {
         if self.views.values().any(|view| !view.members.is_empty()) {
             return Err(format!("member {member} begins a second cluster"));
@@ -265,15 +263,15 @@ impl Galera {
         }
     }
 
-    /// A process is told to stop.
+    /// Requests a clean shutdown.
     pub fn stop(&mut self, member: MemberId) {
         if let Some(process) = self.processes.get_mut(&member) {
             process.leaving = true;
         }
     }
 
-    /// One that was told to stop hands the writing over and leaves its view; without the others' answer it is only gone. A server
-    /// that never answered does not hear it, and is killed.
+    /// A clean shutdown hands over the writer role and leaves the view. If a peer does not respond, it looks like a crash to
+    /// the others. A server that has never responded ignores the signal, and is killed.
     fn leave(&mut self, moment: &Moment<'_>, member: MemberId, running: &[(MemberId, usize)]) {
         let Some(process) = self.processes.get_mut(&member).filter(|process| process.looked) else { return };
         let (from, view) = (process.host, process.view.take());
@@ -323,7 +321,7 @@ impl Galera {
         }
     }
 
-    /// Whether the member's data is on others too.
+    /// Whether at least two other members are synced in a complete view.
     pub fn spares(&self, member: MemberId) -> bool {
         let mut whole = self.views.values().filter(|view| view.missing_since.is_none());
         let Some(view) = whole.next() else { return false };
@@ -331,7 +329,7 @@ impl Galera {
         view.members.iter().filter(synced).filter(|id| **id != member).count() >= 2
     }
 
-    /// Servers that run on write down what they have received, and in step they have received all that was acknowledged.
+    /// Flushes to disk what synced servers have received, which includes every acknowledged row.
     pub fn write_down(&mut self) {
         for (member, process) in self.processes.iter().filter(|(_, process)| process.stage == Stage::Synced) {
             if let Some(disk) = self.disks.get_mut(member) {
@@ -341,7 +339,7 @@ impl Galera {
         self.kept = self.acknowledged;
     }
 
-    /// Rows that no disk has are given up: a server acknowledges before the others have applied.
+    /// Accepts the loss of acknowledged rows that no remaining disk has. The writer acknowledges before the others apply.
     pub fn begin_without(&mut self) {
         let left = self.disks.values().filter_map(|disk| disk.at).chain(self.kept);
         let left = left.max_by_key(|at| self.rows.seqno(*at));
@@ -351,12 +349,12 @@ impl Galera {
         };
     }
 
-    /// Whether it serves as its role asks.
+    /// Whether the member is synced, or a running arbitrator.
     pub fn ready(&self, member: MemberId) -> bool {
         self.processes.get(&member).is_some_and(|process| process.arbiter || process.stage == Stage::Synced)
     }
 
-    /// What is still missing when everything should be right.
+    /// Why the cluster has not converged, if it has not.
     pub fn missing(&self) -> Option<String> {
         let acknowledged = self.acknowledged?;
         let mut views = self.views.values();
@@ -370,7 +368,7 @@ impl Galera {
         }
         let lacks = view.members.iter().filter(|id| !self.arbiters.contains(id)).find(|id| {
             let at = self.disks.get(id).and_then(|disk| disk.at);
-            // One row may be on its way.
+            // The last few rows may not be applied yet.
             at.is_none_or(|at| self.rows.seqno(acknowledged) - self.rows.seqno(at) > 5)
         });
         lacks.map(|id| format!("mariadb: member {id} lacks acknowledged rows"))

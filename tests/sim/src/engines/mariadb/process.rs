@@ -1,4 +1,4 @@
-//! What one fake MariaDB process knows. Decides nothing.
+//! The volatile state of one modelled MariaDB process.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -8,65 +8,61 @@ use serde_json::Value;
 
 use super::rows::Row;
 
-/// How far a process is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// The first database is being made.
+    /// Initializes the first database.
     Making { until: u64 },
-    /// Begins a cluster with what it has; anew = by a mark.
+    /// Bootstraps a cluster from its data. `marked` if a bootstrap mark allowed that.
     Begins { anew: bool },
-    /// Waits until the others have noticed that it was gone.
+    /// Waits until the others have evicted its previous process.
     Missed,
-    /// Runs without the others.
+    /// Runs outside any primary component.
     Apart,
-    /// Takes what it missed, or a whole copy.
+    /// Receives an incremental or a full state transfer.
     Joining { until: u64, whole: bool },
-    /// In step.
     Synced,
     /// An arbitrator in a view: it has a vote and no rows.
     Votes,
 }
 
 impl Stage {
-    /// Speaks to the others.
+    /// Whether it takes part in group communication.
     pub const fn speaks(self) -> bool {
         matches!(self, Self::Joining { .. } | Self::Synced | Self::Apart | Self::Votes)
     }
 }
 
-/// Number of a view, and its members.
+/// The number of a view, and its members.
 pub type LastView = (u64, BTreeSet<MemberId>);
 
-/// One process.
 #[derive(Debug, Clone)]
 pub struct Process {
     pub host: usize,
     pub begun: u64,
     pub own: Option<Ipv4Addr>,
-    /// Addresses that it was told at its start.
+    /// The peer addresses in its configuration when it started.
     pub peers: Vec<Ipv4Addr>,
     pub cluster: bool,
     /// Galera's arbitrator.
     pub arbiter: bool,
     pub stage: Stage,
-    /// The view that it is in.
+    /// Its current view.
     pub view: Option<u64>,
-    /// The last one that it was in since its start.
+    /// Its latest view since it started.
     pub last: Option<LastView>,
-    /// When it fell out of it, and whether it was in step then.
+    /// When it lost the primary component, and whether it was synced then.
     pub fell: Option<(u64, bool)>,
-    /// What it received; more than what is on its disk.
+    /// The newest row that it has received, which may not be on its disk yet.
     pub at: Option<Row>,
-    /// It answered at least once.
+    /// It has responded at least once.
     pub looked: bool,
-    /// When a write got through, while clients write here.
+    /// The time of its last commit, while it is the writer.
     pub beaten: Option<u64>,
-    /// It was told to stop.
+    /// A clean shutdown was requested.
     pub leaving: bool,
 }
 
 impl Process {
-    /// One that just began.
     pub const fn new(
         host: usize,
         begun: u64,
@@ -92,12 +88,12 @@ impl Process {
         }
     }
 
-    /// In a view, with all that it takes there.
+    /// Makes it a full member of its view.
     pub const fn arrive(&mut self) {
         (self.stage, self.looked) = (if self.arbiter { Stage::Votes } else { Stage::Synced }, true);
     }
 
-    /// Without the others from now on.
+    /// Takes it out of the primary component.
     pub fn fall(&mut self, now: u64) {
         self.fell = Some((now, self.stage == Stage::Synced));
         self.view = None;
@@ -105,14 +101,14 @@ impl Process {
     }
 }
 
-/// Of `member.json`: the addresses of the members.
+/// The members' addresses in `member.json`.
 pub fn told(text: &str) -> Vec<Ipv4Addr> {
     let config: Value = serde_json::from_str(text).unwrap_or_default();
     let peers = config["peers"].as_object().into_iter().flatten();
     peers.filter_map(|(_, address)| address.as_str()?.parse().ok()).collect()
 }
 
-/// Of the arbitrator's configuration: the addresses of the members.
+/// The members' addresses in the arbitrator's configuration.
 pub fn voted(text: &str) -> Vec<Ipv4Addr> {
     let list = text.lines().find_map(|line| line.strip_prefix("address=gcomm://")).unwrap_or_default();
     list.split(',').filter_map(|server| server.split(':').next()?.parse().ok()).collect()

@@ -1,4 +1,4 @@
-//! Members without a view find each other: servers that ran on by what they remember, restarted ones by what is on their disks.
+//! Recovery of a lost primary component: from memory by servers that kept running, or from the saved view by restarted ones.
 
 use muster_model::ids::MemberId;
 
@@ -9,7 +9,7 @@ use super::views::Group;
 use crate::plant::Plant;
 
 impl Galera {
-    /// Where nobody is in a view, the last one begins again once all of it are there.
+    /// Restores the last view in each group that has none, once all members of that view are present.
     pub(super) fn recover(&mut self, groups: &[Group], now: u64) {
         for group in groups {
             let apart = |id: &MemberId| self.processes.get(id).is_some_and(|p| p.stage == Stage::Apart);
@@ -21,8 +21,8 @@ impl Galera {
         }
     }
 
-    /// Servers know each other again, and nobody who was restarted. From where the cluster goes on, those decide who were in
-    /// step in the newest view, whatever others have.
+    /// Recovers from memory. Running servers recognize each other, but not a restarted member. The position comes from those
+    /// that were synced in the newest view, even if others have more.
     fn ran_on(&self, group: &Group) -> Option<(Group, Row)> {
         let last = |id: &MemberId| self.processes.get(id)?.last.as_ref();
         let (view, members) = group.iter().filter_map(last).max_by_key(|(view, _)| *view)?;
@@ -31,7 +31,7 @@ impl Galera {
         {
             return Some(found);
         }
-        // The only one with rows keeps its identity, so that an arbitrator that ran on knows it again.
+        // A sole data member keeps its identity across a restart, so a running arbitrator recognizes it.
         let only = self.only_one(*view, members);
         let known = |id: &MemberId| match last(id) {
             Some((own, _)) => own == view,
@@ -53,7 +53,7 @@ impl Galera {
         Some((group.iter().copied().filter(stands).collect(), at))
     }
 
-    /// As if an arbitrator and one returned member were enough, whatever that one lacks.
+    /// The injected bug: an arbitrator and one returned member form a view, even if that member lacks rows.
     fn revived(&self, group: &Group, members: &Group) -> Option<(Group, Row)> {
         let there: Group = members.intersection(group).copied().collect();
         let at = there.iter().find_map(|id| self.disks.get(id)?.at)?;
@@ -61,7 +61,7 @@ impl Galera {
         votes.then_some((there, at))
     }
 
-    /// The one member of a last view that has rows, if the others only vote and it had everything there.
+    /// The only data member of a view, if all others are arbitrators and it still has that view saved.
     fn only_one(&self, view: u64, members: &Group) -> Option<MemberId> {
         let mut with_rows = members.iter().filter(|id| !self.arbiters.contains(id));
         let only = with_rows.next().filter(|_| with_rows.next().is_none())?;
@@ -69,7 +69,7 @@ impl Galera {
         noted.is_some_and(|(own, _)| *own == view).then_some(*only)
     }
 
-    /// Exactly the members of one last view, all restarted: the one that has the most decides.
+    /// Recovers from disk, if the group is exactly one saved view and all have restarted. The highest position wins.
     fn restarted(&self, group: &Group) -> Option<(Group, Row)> {
         let found = |id: &MemberId| {
             let anew = self.processes.get(id).is_some_and(|process| process.last.is_none());

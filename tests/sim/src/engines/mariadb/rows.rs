@@ -1,8 +1,8 @@
-//! Every row that was ever written, as a tree: who has which row has all rows before it. Knows no process.
+//! All rows ever written, as a tree. A member that has a row also has all of its ancestors.
 
 use muster_model::ids::MemberId;
 
-/// A place in a history.
+/// A position in a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Row(usize);
 
@@ -14,7 +14,6 @@ struct Written {
     writer: MemberId,
 }
 
-/// The tree.
 #[derive(Debug, Default)]
 pub struct Rows(Vec<Written>);
 
@@ -29,13 +28,13 @@ impl Rows {
         self.put(Written { before: None, seqno: 0, history, writer })
     }
 
-    /// The next row; it says who writes from now on.
+    /// Appends a row, which also names the writer.
     pub fn write(&mut self, after: Row, writer: MemberId) -> Row {
         let (seqno, history) = (self.seqno(after) + 1, self.history(after));
         self.put(Written { before: Some(after), seqno, history, writer })
     }
 
-    /// Whether whoever has `newer` has `older` too.
+    /// Whether `older` is `newer` or one of its ancestors.
     pub fn contains(&self, newer: Row, older: Row) -> bool {
         let mut at = Some(newer);
         while let Some(row) = at.filter(|row| self.seqno(*row) > self.seqno(older)) {
@@ -52,7 +51,7 @@ impl Rows {
         self.0[row.0].history
     }
 
-    /// The name in the row that Galera replicates.
+    /// The writer as of this row.
     pub fn writer(&self, row: Row) -> MemberId {
         self.0[row.0].writer
     }

@@ -1,4 +1,4 @@
-//! Who is in a view with whom: components, quorum, joiners, and the writes of a view.
+//! Galera's group membership: components, quorum, joiners, and the writes in a view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +10,11 @@ use super::{CATCH_UP, COPY, Galera, SUSPECT, View};
 use crate::engines::{MARIADB, Moment};
 use crate::plant::Plant;
 
-/// Members, as those whose processes reach each other.
+/// A set of members, usually those that can communicate.
 pub type Group = BTreeSet<MemberId>;
 
 impl Galera {
-    /// Processes that speak to each other: one of two knows the other's address.
+    /// The connected components. Two reachable processes connect if either has the other's address.
     pub(super) fn groups(&self, moment: &Moment<'_>) -> Vec<Group> {
         let speaks = self.processes.iter().filter(|(_, process)| process.stage.speaks());
         let mut left: BTreeMap<MemberId, _> =
@@ -43,7 +43,7 @@ impl Galera {
         groups
     }
 
-    /// A view of these members, none of whom was in another one.
+    /// Creates a view of members that had none.
     pub(super) fn install(&mut self, members: Group, at: Row, now: u64) {
         for member in &members {
             if let Some(process) = self.processes.get_mut(member) {
@@ -53,7 +53,7 @@ impl Galera {
         self.renew(members, at, now);
     }
 
-    /// The next view, of members that stay in it. It is on their disks at once; without one in step it serves nothing.
+    /// Creates the next view, and saves it on the members' disks. Without a synced member it is not a primary component.
     pub(super) fn renew(&mut self, members: Group, at: Row, now: u64) {
         self.last_view += 1;
         let id = self.last_view;
@@ -78,7 +78,7 @@ impl Galera {
         }
     }
 
-    /// A moment after a view began, its members in step have all that was written before it on their disks, and note that.
+    /// One tick after a view starts, its synced members have all earlier rows on disk, and record that.
     pub(super) fn note(&mut self) {
         for (member, process) in self.processes.iter().filter(|(_, process)| process.stage == Stage::Synced) {
             let Some((id, view)) = process.view.and_then(|id| Some((id, self.views.get(&id)?))) else {
@@ -93,7 +93,7 @@ impl Galera {
         }
     }
 
-    /// Members that are silent for long enough leave their view; a part without a majority of it serves nothing.
+    /// Evicts members that have been silent for long enough. A part without a majority becomes non-primary.
     pub(super) fn split(&mut self, groups: &[Group], moment: &Moment<'_>) {
         let now = moment.now;
         let ids: Vec<u64> = self.views.keys().copied().collect();
@@ -111,7 +111,7 @@ impl Galera {
                 continue;
             }
             let since = *view.missing_since.get_or_insert(now);
-            // One that was started again says itself that it had ended, but not where an arbitrator would not hear it.
+            // A restarted member announces its own crash, except in a view with an arbitrator, which would not hear it.
             let arbitrated = view.members.iter().any(|id| self.arbiters.contains(id));
             let told = |member: &MemberId| {
                 let back = self
@@ -145,7 +145,7 @@ impl Galera {
         }
     }
 
-    /// Members that meet a view join it: what they missed is enough for those whose rows are a part of it.
+    /// Adds members to a view that they reach. Those whose position is in its history need only an incremental transfer.
     pub(super) fn join(&mut self, groups: &[Group], moment: &mut Moment<'_>) -> Result<(), String> {
         for group in groups {
             let ids: BTreeSet<u64> = group.iter().filter_map(|id| self.processes.get(id)?.view).collect();
@@ -182,7 +182,7 @@ impl Galera {
         let part = disk.at.is_some_and(|own| self.rows.contains(at, own));
         let span = if part { CATCH_UP } else { moment.rng.between(COPY.0, COPY.1) };
         if !part {
-            // A whole copy takes the place of what was there.
+            // A full state transfer first discards the old data.
             disk.at = None;
         }
         process.stage = Stage::Joining { until: moment.now + span, whole: !part };
@@ -206,7 +206,7 @@ impl Galera {
         }
     }
 
-    /// Each whole view writes once where the row says; the others apply it a moment later.
+    /// In each complete view, the writer commits one row. The others apply it in a later tick.
     pub(super) fn write(&mut self, groups: &[Group], moment: &mut Moment<'_>) -> Result<(), String> {
         let mut writing = Vec::new();
         let ids: Vec<u64> = self.views.keys().copied().collect();

@@ -1,4 +1,4 @@
-//! What the fake server's page of statistics answers.
+//! The monitoring endpoints of a modelled NATS server.
 
 use muster_model::ids::MemberId;
 use muster_model::plan::Ask;
@@ -10,7 +10,7 @@ use crate::host::FakeHost;
 use crate::plant::Plant;
 
 impl Nats {
-    /// The answer to a question over HTTP.
+    /// Responds to a probe.
     pub fn ask(&self, hosts: &[FakeHost], member: MemberId, ask: &Ask, now: u64) -> Said {
         let (Ask::Http(ask), true) = (ask, self.processes.contains_key(&member)) else {
             return no("no answer");

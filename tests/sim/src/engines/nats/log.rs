@@ -1,6 +1,6 @@
-//! Every message that was ever written to the stream, as a tree: who has which message has all before it. Knows no server.
+//! All messages ever written to the stream, as a tree. A server that has a message also has all of its ancestors.
 
-/// A place in the log.
+/// A position in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry(usize);
 
@@ -8,23 +8,22 @@ pub struct Entry(usize);
 struct Written {
     before: Option<Entry>,
     number: u64,
-    /// Of the leader that wrote it.
+    /// The term of the leader that wrote it.
     term: u64,
     at: u64,
 }
 
-/// The tree.
 #[derive(Debug, Default)]
 pub struct Log(Vec<Written>);
 
 impl Log {
-    /// The next message.
+    /// Appends a message.
     pub fn write(&mut self, before: Option<Entry>, term: u64, at: u64) -> Entry {
         self.0.push(Written { before, number: self.number(before) + 1, term, at });
         Entry(self.0.len() - 1)
     }
 
-    /// Whether whoever has everything up to `head` has this message.
+    /// Whether `entry` is `head` or one of its ancestors.
     pub fn contains(&self, head: Option<Entry>, entry: Entry) -> bool {
         let mut at = head;
         while let Some(here) = at.filter(|here| self.number(Some(*here)) > self.number(Some(entry))) {
@@ -47,7 +46,7 @@ impl Log {
         self.0[entry.0].at
     }
 
-    /// What a vote compares: the term of the last message, then how many there are.
+    /// The order of logs in an election: by the last message's term, then by length.
     pub fn rank(&self, head: Option<Entry>) -> (u64, u64) {
         (head.map_or(0, |entry| self.0[entry.0].term), self.number(head))
     }

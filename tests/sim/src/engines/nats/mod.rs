@@ -1,6 +1,6 @@
-//! The fake NATS with JetStream: one group of votes that stands for the servers' own and for that of a stream with a copy on each.
-//! Ground truth: an acknowledged message is on a majority and stays in the stream, a server that joins late is not current, and no
-//! stop of ours takes the majority away. Messages reach the disk late, so power that is cut takes the last ones of that server.
+//! A model of NATS with JetStream. One Raft group stands for both the meta group and a stream with a copy on every server.
+//! It checks that a leader has every acknowledged message, and that no planned stop breaks the quorum. Writes are not
+//! synced, so a power cut loses a server's last messages.
 
 mod calls;
 mod log;
@@ -14,11 +14,11 @@ use super::{Moment, NATS, file, runs};
 use crate::host::FakeHost;
 use crate::plant::Plant;
 
-/// Silence after which a follower wants to lead.
+/// The range of the election timeout.
 const ELECTION: (u64, u64) = (4_000, 9_000);
-/// Taking what was missed.
+/// The range of the time that a follower needs to catch up.
 const CATCH_UP: (u64, u64) = (500, 3_000);
-/// The server leaves it to the system when its files reach the disk.
+/// The longest time that a write stays in the page cache.
 const UNSYNCED: u64 = 30_000;
 
 /// One running server.
@@ -26,20 +26,19 @@ const UNSYNCED: u64 = 30_000;
 struct Process {
     host: usize,
     cuts: u32,
-    /// Servers of its configuration, itself among them.
+    /// The number of servers in its configuration, including itself.
     routes: usize,
-    /// It has everything from this time on, if it follows a leader; none = it follows nobody.
+    /// When it has caught up with the leader. `None` without a leader.
     current_at: Option<u64>,
-    /// It was told to stop.
+    /// A clean shutdown was requested.
     over: bool,
 }
 
-/// The cluster.
 #[derive(Debug, Default)]
 pub struct Nats {
     plant: Option<Plant>,
     log: Log,
-    /// What each server has; who is here counts in every majority.
+    /// Each server's last message. Every server in this map counts toward the quorum's size.
     disks: BTreeMap<MemberId, Option<Entry>>,
     processes: BTreeMap<MemberId, Process>,
     leader: Option<MemberId>,
@@ -49,12 +48,11 @@ pub struct Nats {
 }
 
 impl Nats {
-    /// With a planted bug, or without.
     pub fn new(plant: Option<Plant>) -> Self {
         Self { plant, ..Self::default() }
     }
 
-    /// One moment.
+    /// Advances the model by one tick, and returns any broken invariant.
     pub fn tick(&mut self, moment: &mut Moment<'_>) -> Result<(), String> {
         let running = runs(moment.hosts, NATS, moment.now);
         if running.is_empty() && self.disks.is_empty() {
@@ -73,7 +71,7 @@ impl Nats {
         Ok(())
     }
 
-    /// Servers that do not run any more. Power that was cut takes what had not reached the disk.
+    /// Removes the processes that have ended. A power cut discards their unsynced messages.
     fn end(&mut self, moment: &mut Moment<'_>, running: &[(MemberId, usize)]) {
         let is_over = |id: &MemberId, process: &Process| {
             !running.contains(&(*id, process.host))
@@ -85,7 +83,7 @@ impl Nats {
         for member in over {
             let Some(process) = self.processes.remove(&member) else { continue };
             if process.over && self.leader == Some(member) {
-                // It gives its role away first.
+                // A leader steps down before a clean shutdown.
                 (self.leader, self.elects_at) = (None, Some(moment.now));
             }
             if moment.hosts[process.host].cuts != process.cuts {
@@ -95,7 +93,7 @@ impl Nats {
         }
     }
 
-    /// A disk lacks what was written since then. What no majority has any more is lost for that reason, and for no other.
+    /// Discards a server's messages from `since` on. Acknowledged messages that thereby lose their majority may be lost.
     fn forget(&mut self, member: MemberId, since: u64) {
         let held = |nats: &Self| nats.acknowledged.is_some_and(|entry| nats.is_held(entry));
         let before = held(self);
@@ -126,20 +124,20 @@ impl Nats {
         self.processes.insert(member, process);
     }
 
-    /// More than half of all servers that were ever there, or that the configuration names.
+    /// More than half of the servers that ever ran, or of the configured ones if those are more.
     fn majority(&self) -> usize {
         let named = self.processes.values().map(|process| process.routes).max().unwrap_or(1);
         named.max(self.disks.len()) / 2 + 1
     }
 
-    /// Servers that one reaches, itself among them.
+    /// The servers that a member reaches, including itself.
     fn near(&self, moment: &Moment<'_>, member: MemberId) -> BTreeSet<MemberId> {
         let Some(me) = self.processes.get(&member) else { return BTreeSet::new() };
         let reached = self.processes.iter().filter(|(_, other)| moment.reach(me.host, other.host));
         reached.map(|(id, _)| *id).collect()
     }
 
-    /// Who has a majority and no leader elects one a while later: whoever has most, as each vote compares it.
+    /// After the election timeout, a majority without a leader elects the server with the most recent log.
     fn elect(&mut self, moment: &mut Moment<'_>) -> Result<(), String> {
         let majority = self.majority();
         let stands = |nats: &Self, id: MemberId| nats.near(moment, id).len() >= majority;
@@ -172,7 +170,7 @@ impl Nats {
         Ok(())
     }
 
-    /// Followers take what they lack; one that has it is current.
+    /// Lets reachable followers catch up with the leader.
     fn follow(&mut self, moment: &mut Moment<'_>) {
         let Some(leader) = self.leader else { return };
         let near = self.near(moment, leader);
@@ -196,7 +194,7 @@ impl Nats {
         }
     }
 
-    /// One message; it is acknowledged once a majority has it. Some followers have it a moment later.
+    /// Writes one message, which is acknowledged once a majority has it. Some followers get it one tick later.
     fn write(&mut self, moment: &mut Moment<'_>) {
         let Some(leader) = self.leader else { return };
         let head = self.disks.get(&leader).copied().flatten();
@@ -214,14 +212,14 @@ impl Nats {
         self.acknowledged = newest.or(self.acknowledged);
     }
 
-    /// A container is told to stop.
+    /// Requests a clean shutdown.
     pub fn stop(&mut self, member: MemberId) {
         if let Some(process) = self.processes.get_mut(&member) {
             process.over = true;
         }
     }
 
-    /// Servers that were just told to stop: the others that are current must be a majority, if there was one with them.
+    /// Checks that the shutdowns of this tick leave a majority of current servers, if there was one before.
     fn judge_stops(&self, moment: &Moment<'_>) -> Result<(), String> {
         let current = self.processes.keys().filter(|id| self.is_current(**id, moment.now));
         let (over, left): (Vec<MemberId>, Vec<MemberId>) =
@@ -236,23 +234,22 @@ impl Nats {
         }
     }
 
-    /// Whether it leads, or follows and has everything.
+    /// Whether it is the leader, or a follower that has caught up.
     fn is_current(&self, member: MemberId, now: u64) -> bool {
         let process = self.processes.get(&member);
         self.leader.is_some() && process.and_then(|process| process.current_at).is_some_and(|at| at <= now)
     }
 
-    /// Whether it serves as its role asks.
     pub fn ready(&self, member: MemberId, now: u64) -> bool {
         self.is_current(member, now)
     }
 
-    /// What is still missing when everything should be right.
+    /// Why the cluster has not converged, if it has not.
     pub fn missing(&self, hosts: &[FakeHost]) -> Option<String> {
         let last = self.acknowledged?;
         let lacks = self.disks.iter().find(|(id, head)| {
             let here = hosts.iter().any(|host| host.containers.contains_key(id));
-            // One message may be on its way.
+            // The last message may still be in transit.
             here && !self.log.before(last).is_none_or(|last| self.log.contains(**head, last))
         });
         lacks.map(|(id, _)| format!("nats: server {id} lacks acknowledged messages"))

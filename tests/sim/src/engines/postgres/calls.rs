@@ -1,4 +1,4 @@
-//! What the fake Patroni answers, and what it does when it is told to. Decides nothing about who leads by itself.
+//! How the modelled Patroni responds to probes and requests.
 
 use muster_model::ids::MemberId;
 use muster_model::observed::{Answer, ProbeResult, TaskOutcome};
@@ -14,7 +14,7 @@ use crate::host::{Container, FakeHost};
 use crate::plant::Plant;
 
 impl Database {
-    /// Gives the lock of a stopped member away; without `anyway` only if its standby streams.
+    /// Releases the leader key of a stopped member. Without `anyway`, its synchronous standby must be streaming.
     pub fn release(&mut self, member: MemberId, anyway: bool) -> bool {
         let streams =
             self.keys.standby.is_some_and(|id| self.processes.get(&id).is_some_and(|p| p.streaming));
@@ -26,7 +26,7 @@ impl Database {
         may
     }
 
-    /// A container is told to stop: a leader sends what it has, and gives its lock back.
+    /// A clean shutdown: a primary sends its remaining WAL, and releases the leader key.
     pub fn stop(&mut self, member: MemberId) {
         if self.processes.get(&member).is_some_and(|process| process.acting) {
             self.part_with_all();
@@ -38,7 +38,7 @@ impl Database {
         self.parting = (self.mode == Mode::Asynchronous).then_some(self.acknowledged);
     }
 
-    /// Moves the lock, if the candidate is good.
+    /// Switches over, if the candidate is eligible and streaming.
     fn switch(
         &mut self,
         from: MemberId,
@@ -61,7 +61,7 @@ impl Database {
         Ok(())
     }
 
-    /// Whether a container truly does what its role asks.
+    /// Whether a member is a writable primary, a streaming replica, or an etcd voter with a quorum.
     #[must_use]
     pub fn ready(&self, hosts: &[FakeHost], host: &FakeHost, member: MemberId, now: u64) -> bool {
         let Some(container) = host.containers.get(&member).filter(|c| serves(c, now)) else { return false };
@@ -77,7 +77,7 @@ impl Database {
         self.promoted == Some(primary) && (self.mode != Mode::Strict || self.commits)
     }
 
-    /// What the probes of a container say.
+    /// Runs a container's probes.
     #[must_use]
     pub fn probes(
         &self,
@@ -134,7 +134,7 @@ impl Database {
             body["replication_state"] = json!("streaming");
         }
         if process.received {
-            // Not the beginning of a segment.
+            // Not at a segment boundary.
             body["xlog"] = json!({ "received_location": 1 });
         }
         if process.acting {
@@ -169,7 +169,7 @@ impl Database {
         replicas.map(sender).collect()
     }
 
-    /// Whether the data of this member is on others too, by the promise of the synchronous mode.
+    /// Whether the cluster has a primary and a standby without this member.
     #[must_use]
     pub fn spares(&self, member: MemberId) -> bool {
         self.keys.initialised.is_some()
@@ -179,7 +179,7 @@ impl Database {
             && self.keys.standby != Some(member)
     }
 
-    /// Whether a synchronous standby streams from a leader, if there is a cluster at all.
+    /// Whether a primary has a standby, which must be synchronous unless the mode is not. True before initialization.
     #[must_use]
     pub fn whole(&self) -> bool {
         let copied = match self.mode {
@@ -210,7 +210,7 @@ impl Database {
         self.switch(from, to, plan["standbys"].is_u64() && has_caught_up, now).map(|()| String::new())
     }
 
-    /// A task: a call to etcd, or a switchover by Patroni.
+    /// Runs an HTTP task against etcd or Patroni.
     pub fn task(
         &mut self,
         hosts: &[FakeHost],
@@ -246,7 +246,7 @@ impl Database {
         }
     }
 
-    /// Patroni lets this member lead, whatever it lacks, if nobody does.
+    /// A manual failover: if the leader key is free, Patroni promotes this member regardless of its lag.
     fn fail_over(&mut self, hosts: &[FakeHost], at: usize, to: MemberId, now: u64) -> Result<(), String> {
         let host = &hosts[at];
         let runs = host.containers.get(&to).is_some_and(|container| serves(container, now));
@@ -260,7 +260,7 @@ impl Database {
         Ok(())
     }
 
-    /// `begin-anew` on the volume of a stopped member of etcd. Its keys are those of when it was last in step.
+    /// Runs `begin-anew` on a stopped etcd member's volume. The keys revert to when that member was last up to date.
     pub fn begin_anew(&mut self, hosts: &[FakeHost], at: usize, member: MemberId) -> Said {
         if let Err(why) = self.locks.begin_anew(hosts, at, member) {
             return no(why);
@@ -268,7 +268,7 @@ impl Database {
         let Copy { keys, timeline, acknowledged } = self.copies.get(&member).copied().unwrap_or_default();
         let protects = |keys: &Keys| (keys.sync_leader, keys.standby);
         if timeline != self.timeline || protects(&keys) != protects(&self.keys) {
-            // Others had every row since then, and it does not know: what was written is lost, as the question said.
+            // It missed a change of roles, so later writes may be lost, as the confirmation prompt warns.
             self.acknowledged = self.acknowledged.min(acknowledged);
         }
         self.keys = match self.plant {
@@ -279,7 +279,7 @@ impl Database {
         yes("the only member now")
     }
 
-    /// An operator says that hosts are gone for good: what only they have does not matter any more.
+    /// Accepts the loss of the rows that only removed hosts have.
     pub fn without(&mut self, hosts: &[FakeHost]) {
         let left = hosts.iter().filter(|host| !host.removed).flat_map(|host| {
             let here = host.containers.iter().filter(|(_, container)| is_postgres(container));
@@ -298,7 +298,7 @@ impl Database {
         self.processes.get_mut(&member).map(|process| &mut process.delays)
     }
 
-    /// Whoever has every acknowledged row.
+    /// The holder of the leader key and its synchronous standby.
     pub fn protected(&self) -> Vec<MemberId> {
         self.keys.holder.into_iter().chain(self.keys.standby).collect()
     }

@@ -1,4 +1,4 @@
-//! The fake PostgreSQL: a model of Patroni's lock in etcd, and of its synchronous standby.
+//! A model of PostgreSQL under Patroni: the leader lock in etcd, and the synchronous standby.
 
 mod calls;
 mod cycle;
@@ -21,34 +21,34 @@ use crate::host::{Container, FakeHost};
 use crate::plant::Plant;
 use crate::world::TICK;
 
-/// The lock's time to live, and how long a leader acts without having reached it.
+/// The lock's time to live, and how long a primary continues without renewing it.
 const TTL: u64 = 20_000;
 const ACTS_ALONE: u64 = 10_000;
-/// Time that a replica needs to copy its leader.
+/// The time that a replica needs to clone the primary.
 const COPY: u64 = 2_000;
-/// A standby that does not stream is given up after this.
+/// The time after which a standby that does not stream stops being synchronous.
 const STANDBY_PATIENCE: u64 = 2_000;
-/// Patroni's look at everything: slots are made then, and how far the leader is becomes known.
+/// Patroni's loop interval, at which it creates replication slots and publishes the primary's position.
 const LOOP: u64 = 5_000;
 /// Rows in 1 MiB of WAL.
 const LAG_MAX: u64 = 16;
 /// WAL of an uncommitted bulk load, in rows, that a synchronous primary has written and its standbys have not received.
 const UNSENT: u64 = 100 * LAG_MAX;
-/// Rows of the time that a lock lives: all that may be lost beyond that without a synchronous standby.
+/// The rows written in one `TTL`. An asynchronous failover may lose these in addition to `LAG_MAX`.
 const LATEST: u64 = TTL / TICK;
 
-/// What one database process knows.
+/// The volatile state of one member.
 #[derive(Debug, Clone, Default)]
 struct Process {
     acting: bool,
     streaming: bool,
     reached_lock: u64,
     copies_since: Option<u64>,
-    /// How far the leader was then.
+    /// The primary's position when the clone started.
     copies_from: u64,
-    /// It gets log from this time on: its slot is there.
+    /// When its replication slot exists, so that it can stream.
     slot_at: u64,
-    /// It got log since it started.
+    /// It has received WAL since it started.
     received: bool,
     /// A primary's copy of the keys, which its watch and its own writes update.
     cache: Keys,
@@ -70,7 +70,7 @@ pub struct Database {
     keys: Keys,
     copies: Copies,
     expires: u64,
-    /// Etcd was begun anew: the lock lives for its full time from when somebody can reach it again.
+    /// etcd was forced into a new cluster. The lock gets a full `TTL` once there is a quorum again.
     anew: bool,
     /// etcd's revision, and those of the primaries' member keys.
     revision: u64,
@@ -82,20 +82,19 @@ pub struct Database {
     promoted: Option<MemberId>,
     timeline: u64,
     acknowledged: u64,
-    /// Writes get through.
+    /// Whether the primary's commits return.
     commits: bool,
-    /// How far the leader was when it last said so in etcd.
+    /// When the primary last published its position in etcd, and that position.
     told: (u64, u64),
-    /// Members that had every row once.
+    /// The members that have caught up at least once.
     streamed: BTreeSet<MemberId>,
-    /// A leader that stops politely sends all that it has first.
+    /// The position up to which an asynchronous primary sends WAL before it stops cleanly.
     parting: Option<u64>,
     processes: BTreeMap<MemberId, Process>,
-    /// What must never happen, and did while a task was done.
+    /// A broken invariant, which the tick returns.
     broken: Option<String>,
 }
 
-/// Where a container belongs, by the name of its service.
 fn is_postgres(container: &Container) -> bool {
     container.seen.slot.service.as_str() == POSTGRES
 }
@@ -113,12 +112,11 @@ fn lag_limit(host: &FakeHost, member: MemberId) -> u64 {
 }
 
 impl Database {
-    /// With a planted bug, or without.
     pub fn new(plant: Option<Plant>) -> Self {
         Self { plant, ..Self::default() }
     }
 
-    /// One moment. Returns what must never happen, if it did.
+    /// Advances the model by one tick, and returns any broken invariant.
     pub fn tick(&mut self, hosts: &mut [FakeHost], now: u64) -> Result<(), String> {
         self.start_etcd(hosts, now)?;
         let quorum: Vec<bool> = hosts.iter().map(|host| self.locks.quorum(hosts, host, now)).collect();
@@ -146,7 +144,7 @@ impl Database {
         for (member, at) in &running {
             self.step(hosts, *member, *at, quorum[*at], now)?;
         }
-        // A lock that is held is kept without writing; nobody gets it, and no standby is named, while nothing can be written.
+        // Renewing the lock needs no write to etcd, but taking it and naming a standby do.
         self.elect(hosts, &running, &writes, now)?;
         self.replicate(hosts, &running, &writes, now);
         for id in self.locks.in_step(hosts, &quorum, now) {
@@ -249,7 +247,7 @@ impl Database {
         self.promoted.filter(|id| self.processes.get(id).is_some_and(|process| process.acting))
     }
 
-    /// The member that acts as leader, and the host that it is on.
+    /// The primary, and its host's index.
     fn leader(&self, hosts: &[FakeHost]) -> Option<(MemberId, usize)> {
         let id = self.primary()?;
         Some((id, hosts.iter().position(|host| host.containers.contains_key(&id))?))
@@ -310,7 +308,7 @@ impl Database {
         };
         let position = |id: &MemberId, at: &usize| hosts[*at].volumes.get(id).map_or(0, |v| v.position);
         let able = running.iter().filter(|(id, at)| quorum[*at] && data(id, at) && may(id, at));
-        // Each asks the others how far they are, and lets the one that has more go first.
+        // Candidates compare positions, and yield to the most advanced one.
         able.rev().max_by_key(|(id, at)| position(id, at)).map(|(id, _)| *id)
     }
 
@@ -330,7 +328,7 @@ impl Database {
             (leader, standby, self.revision);
     }
 
-    /// A member gets the lock that nobody has.
+    /// Gives the free lock to a member, and checks that it loses no more than the mode allows.
     fn lead(&mut self, member: MemberId, position: u64, now: u64) -> Result<(), String> {
         if self.mode == Mode::Asynchronous {
             if !self.streamed.contains(&member) {
@@ -352,7 +350,7 @@ impl Database {
         self.timeline += 1;
     }
 
-    /// What a leader sent before it stopped.
+    /// Delivers the last WAL of a cleanly stopped primary to its streaming replicas.
     fn part(&mut self, hosts: &mut [FakeHost], running: &[(MemberId, usize)]) {
         let Some(last) = self.parting.take() else { return };
         for (id, at) in running {
@@ -363,7 +361,7 @@ impl Database {
         }
     }
 
-    /// Without a synchronous standby copies are a step behind.
+    /// A client writes one row in asynchronous mode. Replicas get it one tick later.
     fn write_alone(
         &mut self,
         hosts: &mut [FakeHost],
@@ -435,7 +433,7 @@ impl Database {
         let commits = commits && !(strict && held);
         self.commits = commits;
         if strict && !commits {
-            // Clients wait, and write nothing more.
+            // Clients block, and send no further rows.
             return;
         }
         let Some(volume) = hosts[at].volumes.get_mut(&leader) else { return };
@@ -459,7 +457,7 @@ impl Database {
     }
 }
 
-/// A leader has every acknowledged row.
+/// Checks that a new primary has every acknowledged row.
 fn may_lead(member: MemberId, position: u64, acknowledged: u64) -> Result<(), String> {
     match position < acknowledged {
         true => Err(format!("member {member} leads with {position} of {acknowledged} acknowledged writes")),

@@ -1,19 +1,19 @@
-//! When a leader acknowledges a row, as the cluster's settings say. Decides nothing.
+//! The replication mode in Patroni's settings.
 
-/// What an acknowledged row is worth.
+/// When the primary acknowledges a row.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// It is on the standby too, as long as there is one.
+    /// Once the standby has it, if there is a standby.
     #[default]
     Synchronous,
     /// Nothing is acknowledged without a standby.
     Strict,
-    /// The leader alone has it for a moment.
+    /// Before any replica has it.
     Asynchronous,
 }
 
 impl Mode {
-    /// Of `converge.json`.
+    /// Reads the mode from `converge.json`.
     pub fn of(settings: &str) -> Self {
         let is = |what: &str| settings.contains(&format!("\"{what}\": true"));
         match (is("synchronous_mode"), is("synchronous_mode_strict")) {

@@ -1,4 +1,4 @@
-//! Commands to fake Redis nodes, with the answers that real ones give.
+//! The commands of modelled Redis cluster nodes, with the replies of real ones.
 
 use std::net::Ipv4Addr;
 
@@ -12,10 +12,10 @@ use crate::engines::{Moment, REDIS, Said, links, no, yes};
 use crate::host::FakeHost;
 use crate::plant::Plant;
 
-/// A forgotten node is not heard of again for this long.
+/// How long gossip about a node is ignored after `CLUSTER FORGET`.
 const BAN: u64 = 60_000;
 
-/// Node timeouts between two times that a replica asks for votes.
+/// The number of node timeouts before a replica retries a failed election.
 const RETRY: u64 = 4;
 
 /// The longest time without its master after which a replica may still be forced behind a fence.
@@ -25,7 +25,7 @@ const FORCED_APART_MAX: u64 = 16_000;
 type Answer = Result<Value, String>;
 
 impl Redis {
-    /// Questions: the answers by the names of the calls, and whether all succeeded.
+    /// Runs a probe's calls. Returns their replies by name, as an error if any call failed.
     pub fn ask(&self, hosts: &[FakeHost], at: usize, member: MemberId, ask: &RespAsk, now: u64) -> Said {
         let mut all = Map::new();
         let mut good = true;
@@ -41,7 +41,7 @@ impl Redis {
         if good { yes(body) } else { no(body) }
     }
 
-    /// The same for commands that change something.
+    /// The same for commands that change state.
     pub fn act(&mut self, moment: &mut Moment<'_>, at: usize, member: MemberId, ask: &RespAsk) -> Said {
         let mut all = Map::new();
         let mut good = true;
@@ -57,7 +57,7 @@ impl Redis {
         if good { yes(body) } else { no(body) }
     }
 
-    /// Who answers at an address, as seen from a host.
+    /// The member that a host reaches at an address, or `member` itself without one.
     fn target(
         &self,
         hosts: &[FakeHost],
@@ -156,7 +156,7 @@ impl Redis {
         json!(node.table.iter().map(line).collect::<Vec<_>>())
     }
 
-    /// A heartbeat on the key of one sixteenth of the hash slots, or on the only server's.
+    /// The write check, on a key in one sixteenth of the hash slots, or on a single server.
     fn set(&self, member: MemberId, key: &str) -> Answer {
         let (node, process) = (&self.nodes[&member], &self.processes[&member]);
         if self.alone {
@@ -202,7 +202,7 @@ impl Redis {
                 node.epoch = node.epoch.max(node.own().epoch);
                 ok()
             }
-            // How far a replica without a master is.
+            // The offset of a replica that has lost its master.
             ["INFO"] => {
                 let read: u64 = self.nodes[&member].data.iter().sum();
                 Ok(json!({ "role": "slave", "slave_repl_offset": read.to_string() }))
@@ -239,7 +239,7 @@ impl Redis {
         }
     }
 
-    /// A server that is no node of this cluster runs there.
+    /// Whether a reachable container of another service has this address.
     fn is_foreign(&self, moment: &Moment<'_>, from: usize, address: Option<Ipv4Addr>) -> bool {
         moment.hosts.iter().enumerate().any(|(at, host)| {
             let here = host.containers.values().filter(|c| c.seen.running());
@@ -256,7 +256,7 @@ impl Redis {
         })
     }
 
-    /// Who has a hash slot, or with whom it is on its way.
+    /// `CLUSTER SETSLOT`: assigns a hash slot, or marks it as importing or migrating.
     fn set_slot(&mut self, member: MemberId, slot: u32, how: &str, other: Id) -> Answer {
         let node = self.nodes.get_mut(&member).ok_or("gone")?;
         let owns = has(&node.own().slots, slot);
@@ -319,7 +319,7 @@ impl Redis {
         Ok(json!("OK"))
     }
 
-    /// The master waits until its replica has everything, then the other masters vote.
+    /// `CLUSTER FAILOVER`: the master waits until the replica has caught up, and then the masters vote.
     fn failover(&mut self, moment: &Moment<'_>, member: MemberId) -> Answer {
         let Some(master) = self.nodes[&member].own().master else {
             return Err("ERR You should send CLUSTER FAILOVER to a replica".to_owned());
@@ -343,12 +343,12 @@ impl Redis {
         Ok(json!("OK"))
     }
 
-    /// A replica asks for votes without finding out itself that its master is gone. One that gets too few does not ask again soon.
+    /// `CLUSTER FAILOVER FORCE`: starts an election without waiting for failure detection.
     fn stand(&mut self, moment: &Moment<'_>, member: MemberId) -> Answer {
         let Some(master) = self.nodes[&member].own().master else {
             return Err("ERR You should send CLUSTER FAILOVER to a replica".to_owned());
         };
-        // An emptied master is replaced before it starts, and its start would be no bug: so the bug comes with a replica that is late.
+        // After a failed election, the command has no effect until the retry delay has passed.
         if self.processes[&member].quiet_until > moment.now {
             return Ok(json!("OK"));
         }
@@ -375,7 +375,7 @@ impl Redis {
         self.processes.entry(old).and_modify(|process| process.superseded = Some(moment.now));
     }
 
-    /// A replica makes itself master without a vote.
+    /// `CLUSTER FAILOVER TAKEOVER`: promotes a replica without an election.
     fn take_over(&mut self, moment: &Moment<'_>, member: MemberId) -> Answer {
         let Some(master) = self.nodes[&member].own().master else {
             return Err("ERR You should send CLUSTER FAILOVER to a replica".to_owned());

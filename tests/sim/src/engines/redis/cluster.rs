@@ -1,4 +1,4 @@
-//! Who sees whom, whom a majority has given up, what is told, copied and elected.
+//! The Redis cluster bus: failure detection, gossip, replication and elections.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +9,14 @@ use super::{COPY, Redis};
 use crate::engines::{Moment, REDIS};
 use crate::world::TICK;
 
-/// A replica that was apart from its master for so many node timeouts is not elected.
+/// A replica that has been disconnected for this many node timeouts cannot be elected.
 const VALID: u64 = 10;
-/// Between the failure of a master and the votes for its replica.
+/// The delay between marking a master as failed and its replica's election.
 const DELAY: u64 = 500;
-/// The bus's own ping period, on top of the timeout.
+/// The ping period, which is added to the replica's validity.
 const PING: u64 = 2_000;
 
-/// Pairs of members of which the first gets answers from the second.
+/// Pairs of members in which the first gets replies from the second.
 pub type Seen = BTreeSet<(MemberId, MemberId)>;
 
 impl Redis {
@@ -40,7 +40,7 @@ impl Redis {
         seen
     }
 
-    /// Who does not answer, and whom a majority of masters does not hear.
+    /// Records which nodes are silent, and marks as failed those that a majority of masters suspects.
     pub(super) fn notice(&mut self, seen: &Seen, now: u64) {
         let members: Vec<MemberId> = self.processes.keys().copied().collect();
         for member in &members {
@@ -83,14 +83,14 @@ impl Redis {
         since.is_some_and(|since| now - since >= self.timeout)
     }
 
-    /// Everybody tells those who know it of itself and of the others; nodes nobody knew are met.
+    /// Exchanges node tables between connected nodes, which meet the nodes that are new to them.
     pub(super) fn gossip(&mut self, seen: &Seen, now: u64) {
         for (hears, says) in seen {
             let id = self.nodes[says].id;
             if !self.nodes[hears].table.contains_key(&id) {
                 continue;
             }
-            // A stranger is answered, and told nothing of others.
+            // An unknown node gets a reply, but no gossip about others.
             let knows = self.nodes[says].table.contains_key(&self.nodes[hears].id);
             let rows: Vec<(Id, Row)> =
                 self.nodes[says].table.iter().map(|(id, row)| (*id, row.clone())).collect();
@@ -98,7 +98,7 @@ impl Redis {
                 let epoch = self.nodes[hears].table.get(&other).map(|row| row.epoch);
                 let known = epoch.is_some();
                 let banned = self.processes[hears].banned.get(&other).is_some_and(|until| *until > now);
-                // What a third one has counts only if it is news.
+                // A third node's claim to hash slots counts only with a newer epoch.
                 let claims =
                     other == id || !row.slots.is_empty() && epoch.is_some_and(|epoch| row.epoch > epoch);
                 if known && claims {
@@ -115,7 +115,7 @@ impl Redis {
         }
     }
 
-    /// Two nodes get to know each other.
+    /// Adds two nodes to each other's tables.
     pub(super) fn meet(&mut self, one: MemberId, other: MemberId, now: u64) {
         for (who, whom) in [(one, other), (other, one)] {
             let (Some(of), Some(process)) = (self.nodes.get(&whom), self.processes.get_mut(&who)) else {
@@ -132,7 +132,7 @@ impl Redis {
         }
     }
 
-    /// Replicas take what their master has, one step behind it.
+    /// Replicates each master's data, with a lag of one tick.
     pub(super) fn copy(&mut self, seen: &Seen, moment: &Moment<'_>) {
         let members: Vec<MemberId> = self.processes.keys().copied().collect();
         for member in members {
@@ -170,7 +170,7 @@ impl Redis {
         }
     }
 
-    /// Replicas of masters that were given up ask the other masters for their votes.
+    /// Holds elections for the replicas of failed masters.
     pub(super) fn elect(&mut self, seen: &Seen, moment: &Moment<'_>) {
         let mut candidates: Vec<(MemberId, Id)> = Vec::new();
         for (member, process) in self.processes.iter().filter(|(_, process)| !process.held) {
@@ -183,10 +183,10 @@ impl Redis {
                 candidates.push((*member, master));
             }
         }
-        // The one with the most data asks first.
+        // The replica with the most data goes first.
         candidates.sort_by_key(|(member, _)| std::cmp::Reverse(self.nodes[member].data.iter().sum::<u64>()));
         for (member, master) in candidates {
-            // Another one may have won a moment ago.
+            // Another replica may have won in this tick.
             let owns = self.nodes[&member].table.get(&master).is_some_and(|row| !row.slots.is_empty());
             if owns && self.votes(seen, member, master) {
                 self.account(member, master);
@@ -231,7 +231,7 @@ impl Redis {
         true
     }
 
-    /// What an election, or a replica that took over without one, may lose: what the copy lacked, and what the old master took while it was cut off.
+    /// Checks the loss in a failover, and accepts it. Only writes since the replica was last in sync may be lost.
     pub(super) fn account(&mut self, member: MemberId, master: Id) {
         let node = &self.nodes[&member];
         let slots = node.table.get(&master).map(|row| row.slots.clone()).unwrap_or_default();
@@ -249,8 +249,8 @@ impl Redis {
         self.account_once(member, master);
     }
 
-    /// Both masters of a hash slot on its way are lost together, and their replicas know nothing of it: nobody finds again what
-    /// was at the wrong one.
+    /// Accepts the loss of a migrating hash slot's write-once keys when both of its masters are lost. Their replicas do not
+    /// know of the migration, so keys at the wrong shard cannot be found.
     fn forget_torn(&mut self, master: Id) {
         let lost = self.nodes.values().find(|node| node.id == master);
         let open = lost.into_iter().flat_map(|node| &node.open);
@@ -264,7 +264,7 @@ impl Redis {
         }
     }
 
-    /// The same for keys that are written once. They may be at a master that does not own their hash slot yet, or not any more.
+    /// Checks the loss of write-once keys, which may be at a master that does not own their hash slot.
     fn account_once(&mut self, member: MemberId, master: Id) {
         self.forget_torn(master);
         for key in KEYS..ALL {
@@ -286,7 +286,7 @@ impl Redis {
         }
     }
 
-    /// A replica becomes the master of the hash slots of its master.
+    /// Gives a replica its master's hash slots under a new epoch.
     pub(super) fn promote(&mut self, member: MemberId, master: Id) {
         let Some(node) = self.nodes.get_mut(&member) else { return };
         node.epoch += 1;
@@ -299,7 +299,7 @@ impl Redis {
         }
     }
 
-    /// Who won tells everybody at once, before it takes the first write.
+    /// A new master broadcasts its claim before it accepts a write.
     pub(super) fn tell(&mut self, seen: &Seen, member: MemberId) {
         let (id, row) = (self.nodes[&member].id, self.nodes[&member].own().clone());
         for (hears, _) in seen.iter().filter(|(_, says)| *says == member) {
@@ -309,7 +309,7 @@ impl Redis {
         }
     }
 
-    /// Whether each node sees the cluster as complete.
+    /// Updates each node's `cluster_state`.
     pub(super) fn judge(&mut self, now: u64) {
         for (member, process) in &mut self.processes {
             let node = &self.nodes[member];
@@ -320,7 +320,7 @@ impl Redis {
             let silent = |id: &Id| process.silent.get(id).is_some_and(|since| now - since >= self.timeout);
             let near = masters.iter().filter(|id| !silent(id)).count();
             let answers = masters.iter().filter(|id| !process.silent.contains_key(id)).count();
-            // Once apart, it serves again only when a majority answers.
+            // After losing the majority, a node serves again only when a majority replies.
             let again = process.ok_since.is_some() || answers > masters.len() / 2;
             let whole = again && covered == HASH_SLOTS && near > masters.len() / 2;
             match process.ok_since {

@@ -1,5 +1,5 @@
-//! The fake Redis: a cluster with its table of nodes, gossip, failure by majority, elections and asynchronous copies; or one
-//! server alone. Ground truth: an acknowledged value is lost by an election only, and there no more than the copy could lack.
+//! A model of a Redis cluster, or of a single server: node tables, gossip, failure detection, elections and asynchronous
+//! replication. It checks that only a failover loses acknowledged writes, and no more than the replica's lag explains.
 
 mod calls;
 mod cluster;
@@ -16,9 +16,9 @@ use super::{Moment, REDIS, file, runs};
 use crate::host::FakeHost;
 use crate::plant::Plant;
 
-/// A full copy from the master.
+/// The duration of a full resynchronization.
 const COPY: u64 = 1_500;
-/// Two masters may acknowledge for one key only while a claim is on its way.
+/// The ticks for which two masters may acknowledge one key while a new claim propagates.
 const BOTH_MAX: u32 = 2;
 
 /// One cluster, or one server.
@@ -30,15 +30,15 @@ pub struct Redis {
     made: u32,
     timeout: u64,
     alone: bool,
-    /// The newest acknowledged value of each key, and when it was.
+    /// The newest acknowledged value of each key, and its time.
     acknowledged: [(u64, u64); ALL],
-    /// When the tool brought each key to another master: replicas there have it a step later.
+    /// When each key was migrated to another master, whose replicas get it one tick later.
     arrived: [u64; ALL],
     both: [u32; KEYS],
     lost: Option<String>,
 }
 
-/// The value after a word of the configuration.
+/// The value of a directive in `redis.conf`.
 fn setting<'a>(config: &'a str, word: &str) -> Option<&'a str> {
     config.lines().find_map(|line| line.strip_prefix(word)).map(str::trim)
 }
@@ -54,12 +54,11 @@ pub(super) fn is_fenced(hosts: &[FakeHost], member: MemberId) -> bool {
 }
 
 impl Redis {
-    /// With a planted bug, or without.
     pub fn new(plant: Option<Plant>) -> Self {
         Self { plant, ..Self::default() }
     }
 
-    /// One moment.
+    /// Advances the model by one tick, and returns any broken invariant.
     pub fn tick(&mut self, moment: &mut Moment<'_>) -> Result<(), String> {
         let running = runs(moment.hosts, REDIS, moment.now);
         if running.is_empty() && self.nodes.is_empty() {
@@ -88,7 +87,7 @@ impl Redis {
         self.lost.take().map_or(Ok(()), Err)
     }
 
-    /// A process starts: with what is on its disk, or as a new node.
+    /// Starts a process from its data, or as a new node.
     fn begin(&mut self, moment: &mut Moment<'_>, member: MemberId, at: usize) {
         let Some(address) = address(&moment.hosts[at], member) else { return };
         let config = file(&moment.hosts[at], member, "/muster/redis.conf");
@@ -117,7 +116,7 @@ impl Redis {
             banned: BTreeMap::new(),
             link: None,
             coming: node.data,
-            // A link that was never up is as old as time: such a replica is no candidate.
+            // A link that was never up counts as down since time zero, which bars the replica from elections.
             heard: 0,
             since: moment.now,
             quiet_until: 0,
@@ -128,7 +127,8 @@ impl Redis {
         self.processes.insert(member, process);
     }
 
-    /// What the start script waits for: somebody says that the hash slots are another's, and nobody that this member is a stranger.
+    /// Starts the servers that the start script holds back. An emptied master waits until another node owns its hash slots,
+    /// and a forgotten master keeps waiting.
     fn release_held(&mut self, moment: &Moment<'_>) {
         let held = self.processes.iter().filter(|(_, process)| process.held);
         let held: Vec<(MemberId, usize)> = held.map(|(id, process)| (*id, process.host)).collect();
@@ -141,7 +141,7 @@ impl Redis {
         }
     }
 
-    /// The members that answer the start script.
+    /// The peers that reply to the start script.
     fn asked<'a>(
         &'a self,
         moment: &'a Moment<'_>,
@@ -163,7 +163,8 @@ impl Redis {
         self.asked(moment, member, host).any(|other| knows_later_claim(other, own))
     }
 
-    /// Somebody leads in its place, and the first that answers knows of that and not of this member.
+    /// Whether the member considers itself a master, although a peer has forgotten it and knows its successor. The first
+    /// peer that knows either of them decides.
     fn is_forgotten(&self, moment: &Moment<'_>, member: MemberId, host: usize) -> bool {
         let own = &self.nodes[&member];
         let mut asked = self.asked(moment, member, host);
@@ -171,7 +172,7 @@ impl Redis {
         own.leads() && told.is_some_and(|other| !other.table.contains_key(&own.id))
     }
 
-    /// Every master that believes so acknowledges one write of each key of its hash slots.
+    /// Each node that considers itself the master of a key acknowledges one write to it.
     fn write(&mut self, moment: &mut Moment<'_>) -> Result<(), String> {
         let now = moment.now;
         for key in 0..KEYS {
@@ -210,8 +211,8 @@ impl Redis {
         Ok(())
     }
 
-    /// A key that is written once, in the hash slot of another one. While that is on its way and one of its two masters was elected a
-    /// moment ago, clients do not find the key, and some write it anew.
+    /// Writes a write-once key if it is absent. After a failover during a migration, clients may not find the key, and some
+    /// write it again.
     fn write_once(&mut self, member: MemberId, key: usize, moment: &mut Moment<'_>) -> Result<(), String> {
         let slot = slot_of(key);
         let newest = self.acknowledged[key].0;
@@ -231,7 +232,7 @@ impl Redis {
         Ok(())
     }
 
-    /// A container is told to stop: its replicas get what they lack first.
+    /// A clean shutdown, before which connected replicas catch up.
     pub fn stop(&mut self, member: MemberId) {
         let Some(process) = self.processes.get_mut(&member) else { return };
         process.over = true;
@@ -246,7 +247,7 @@ impl Redis {
         }
     }
 
-    /// Whether a member's data is on another member too, in sync.
+    /// Whether the member owns no hash slots, or has a replica in sync.
     pub fn spares(&self, member: MemberId) -> bool {
         let Some(node) = self.nodes.get(&member) else { return false };
         let copies = self.processes.iter().any(|(other, process)| {
@@ -258,7 +259,7 @@ impl Redis {
         self.processes.contains_key(&member) && !self.alone && (!node.leads() || copies)
     }
 
-    /// Its master has lost what it has.
+    /// Whether the member is a replica whose master has lost its data.
     pub fn is_last_copy(&self, member: MemberId) -> bool {
         let master = self.nodes.get(&member).and_then(|node| node.own().master);
         let has_it = |id| self.nodes.values().any(|node| node.id == id && node.has_log);
@@ -274,7 +275,7 @@ impl Redis {
         self.processes.remove(&member);
     }
 
-    /// Whether it serves as its role asks.
+    /// Whether the member is a connected replica, or a master that serves.
     pub fn ready(&self, member: MemberId) -> bool {
         let (Some(node), Some(process)) = (self.nodes.get(&member), self.processes.get(&member)) else {
             return false;
@@ -287,7 +288,7 @@ impl Redis {
         }
     }
 
-    /// What is still missing when everything should be right.
+    /// Why the cluster has not converged, if it has not.
     pub fn missing(&self) -> Option<String> {
         let mut ids: Vec<Id> = self.processes.keys().map(|member| self.nodes[member].id).collect();
         ids.sort_unstable();
@@ -318,7 +319,7 @@ impl Redis {
     }
 }
 
-/// Whether this node knows of a later claim to another one's hash slots.
+/// Whether `node` knows a newer claim to the hash slots of `own`.
 fn knows_later_claim(node: &Node, own: &Node) -> bool {
     let claim = own.own();
     let Some((first, _)) = claim.slots.first() else { return false };

@@ -1,16 +1,15 @@
-//! What one fake Redis node has on its disk and knows of the others. Decides nothing of the cluster.
+//! The state of one modelled Redis cluster node.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-/// Hash slots of every cluster.
 pub const HASH_SLOTS: u32 = 16_384;
-/// Keys that are written all the time, each in the middle of one sixteenth of the hash slots.
+/// The number of keys that are written in every tick, each in the middle of one sixteenth of the hash slots.
 pub const KEYS: usize = 16;
-/// With them as many that are written once: each is in the hash slot of the key that is [`KEYS`] places before it.
+/// The number of all keys. The second half is written once, and key `n` shares the hash slot of key `n - KEYS`.
 pub const ALL: usize = 2 * KEYS;
 
-/// The identity of a node, made at its first start.
+/// A node ID, generated at its first start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Id(pub u32);
 
@@ -26,7 +25,7 @@ impl Id {
     }
 }
 
-/// Hash slots, as ranges from one to another.
+/// Inclusive ranges of hash slots.
 pub type Ranges = Vec<(u32, u32)>;
 
 pub fn count(ranges: &Ranges) -> u32 {
@@ -42,7 +41,7 @@ pub fn has(ranges: &Ranges, slot: u32) -> bool {
     ranges.iter().any(|(from, to)| (*from..=*to).contains(&slot))
 }
 
-/// In order, and one where they touch.
+/// Sorts the ranges, and merges adjacent ones.
 pub fn join(ranges: &mut Ranges) {
     ranges.sort_unstable();
     ranges.dedup_by(|next, last| {
@@ -77,14 +76,14 @@ pub struct Row {
     pub at: Ipv4Addr,
     pub master: Option<Id>,
     pub slots: Ranges,
-    /// Whose claim is newer.
+    /// The config epoch. The higher one wins a conflict over hash slots.
     pub epoch: u64,
 }
 
-/// A hash slot on its way between this node and another one.
+/// An unfinished migration of a hash slot between this node and another.
 #[derive(Debug, Clone, Copy)]
 pub struct Open {
-    /// This node takes it in; otherwise it gives it away.
+    /// False if this node is the source.
     pub taken_in: bool,
     pub with: Id,
 }
@@ -95,21 +94,21 @@ impl std::fmt::Display for Open {
     }
 }
 
-/// Everything that outlives the process.
+/// A node's persistent state.
 #[derive(Debug, Clone)]
 pub struct Node {
     pub id: Id,
-    /// The table of nodes, itself among them.
+    /// The known nodes, including itself.
     pub table: BTreeMap<Id, Row>,
     pub epoch: u64,
     pub voted: u64,
     /// The last value of each key.
     pub data: [u64; ALL],
-    /// Hash slots on their way.
+    /// The unfinished migrations, by hash slot.
     pub open: BTreeMap<u32, Open>,
-    /// When it had everything that its master had.
+    /// When it was last in sync with its master.
     pub taken: u64,
-    /// Its log is there. False = somebody emptied it.
+    /// False after its append-only file was destroyed.
     pub has_log: bool,
 }
 
@@ -136,23 +135,22 @@ impl Node {
         self.table.get_mut(&self.id).expect("a node is in its own table")
     }
 
-    /// Takes writes for hash slots, as far as it knows.
+    /// Whether it considers itself a master with hash slots.
     pub fn leads(&self) -> bool {
         self.own().master.is_none() && !self.own().slots.is_empty()
     }
 
-    /// It has keys of this hash slot.
     pub fn has_keys(&self, slot: u32) -> bool {
         (0..ALL).any(|key| slot_of(key) == slot && self.data[key] > 0)
     }
 
-    /// A replica has no hash slots on their way.
+    /// Makes it a replica, which ends its migrations.
     pub fn follow(&mut self, master: Id) {
         self.own_mut().master = Some(master);
         self.open.clear();
     }
 
-    /// Takes down who has a hash slot.
+    /// Records the owner of a hash slot.
     pub fn assign(&mut self, slot: u32, to: Id) {
         for (id, row) in &mut self.table {
             row.slots = without(&row.slots, &vec![(slot, slot)]);
@@ -171,13 +169,13 @@ impl Node {
             .map(|(id, row)| (*id, row))
     }
 
-    /// Nobody else has one of these hash slots, and none is on its way: to hear again what is known already changes nothing.
+    /// Whether no other node claims these hash slots and none is migrating, so that repeated gossip changes nothing.
     fn is_undisputed(&self, id: Id, said: &Row) -> bool {
         let disputes = |(other, row): (&Id, &Row)| *other != id && overlap(&row.slots, &said.slots);
         self.open.is_empty() && !self.table.iter().any(disputes)
     }
 
-    /// Takes in what another node says of itself, or what a third one knows of it: a newer claim to hash slots wins.
+    /// Merges gossip about another node. The newer claim to a hash slot wins.
     pub fn learn(&mut self, id: Id, said: &Row) {
         if id == self.id {
             return;
@@ -187,7 +185,7 @@ impl Node {
         if said.epoch < known.epoch || known == said && self.is_undisputed(id, said) {
             return;
         }
-        // Of a hash slot that it takes in only an operator's word says whose it is.
+        // Only `CLUSTER SETSLOT` changes the owner of a hash slot that is being imported.
         let taken: Ranges =
             self.open.iter().filter(|(_, o)| o.taken_in).map(|(slot, _)| (*slot, *slot)).collect();
         let mut claims = taken.clone();
@@ -212,7 +210,7 @@ impl Node {
             join(&mut claimed);
             *row = Row { slots: claimed, ..said.clone() };
         }
-        // Who lost everything to one that has nothing else follows it; keys of hash slots that went elsewhere go too.
+        // A master that lost all hash slots to a node with no others follows it. Otherwise it drops their keys.
         let all_of_it = |lost: &Ranges| without(&said.slots, lost).is_empty();
         if masters_lost.contains(&self.id) && all_of_it(&own_before) {
             self.follow(id);
@@ -231,33 +229,33 @@ impl Node {
     }
 }
 
-/// What one process knows besides.
+/// A node's volatile state.
 #[derive(Debug, Clone)]
 pub struct Process {
     pub host: usize,
     pub at: Ipv4Addr,
-    /// It waits: an emptied master does not start.
+    /// The start script holds it back, because it is an emptied or forgotten master.
     pub held: bool,
-    /// Since when it gets no answer from whom.
+    /// The nodes that do not reply, and since when.
     pub silent: BTreeMap<Id, u64>,
-    /// Nodes that a majority of masters gets no answer from, since when.
+    /// The nodes that a majority of masters suspects, and since when.
     pub failed: BTreeMap<Id, u64>,
-    /// Forgotten nodes that it does not hear of again before.
+    /// Forgotten nodes, and until when gossip about them is ignored.
     pub banned: BTreeMap<Id, u64>,
-    /// The link to its master is being made until then; absent = no link.
+    /// When the synchronization with its master completes. `None` while disconnected.
     pub link: Option<u64>,
-    /// What its master sent and what it has not taken in yet.
+    /// The data in transit from its master.
     pub coming: [u64; ALL],
     /// When it last heard its master.
     pub heard: u64,
     /// When it started.
     pub since: u64,
-    /// It asked for votes in vain, and does not again before this time.
+    /// The earliest time of another election after a failed one.
     pub quiet_until: u64,
-    /// It sees the cluster as complete since then.
+    /// Since when its `cluster_state` is `ok`.
     pub ok_since: Option<u64>,
     /// When its replica won a forced election while it was fenced.
     pub superseded: Option<u64>,
-    /// It was told to stop.
+    /// A clean shutdown was requested.
     pub over: bool,
 }

@@ -1,5 +1,5 @@
-//! The official tool for whole clusters, as the platform's scripts call it: moves hash slots, is cut off now and then in the middle of
-//! one, and ends such moves.
+//! A model of `redis-cli --cluster`, as Muster's scripts call it. It migrates hash slots, is sometimes killed during a
+//! migration, and repairs interrupted ones.
 
 use muster_model::ids::MemberId;
 
@@ -25,7 +25,7 @@ impl Redis {
                 None => return no("a node does not answer"),
             }
         }
-        // Each is asked what it is itself: one that is back follows already, and the others do not know it yet.
+        // Each node reports its own role: a returned master may be a replica before the others know.
         members.retain(|other| self.nodes[other].own().master.is_none());
         if script.contains("\nonce ") {
             self.keep_once(&members);
@@ -56,7 +56,7 @@ impl Redis {
         let stays: Vec<MemberId> =
             members.iter().copied().filter(|other| !leaving.contains(&self.nodes[other].id)).collect();
         let share = HASH_SLOTS.div_ceil(u32::try_from(stays.len().max(1)).unwrap_or(1));
-        // As often as not the tool is cut off in the middle.
+        // Half of the runs are killed during their second migration.
         let mut moves = if moment.rng.chance(500) { 1 } else { u32::MAX };
         for from in members {
             let keep = if stays.contains(from) { share } else { 0 };
@@ -81,7 +81,7 @@ impl Redis {
         self.nodes.get_mut(&member).expect("a known node")
     }
 
-    /// A hash slot stays on its way with a part of its keys at each side.
+    /// Leaves a migration unfinished, with some of the hash slot's keys on each side.
     fn begin_move(&mut self, moment: &mut Moment<'_>, from: MemberId, to: MemberId) {
         let slots = &self.nodes[&from].own().slots;
         let keys: Vec<usize> = (KEYS..ALL).filter(|key| has(slots, slot_of(*key))).collect();
@@ -94,14 +94,14 @@ impl Redis {
         self.acknowledged[key].1 = moment.now;
     }
 
-    /// Hash slots that are on their way, each with the member that owns it.
+    /// The hash slots with an unfinished migration, each with its owner.
     fn moves(&self, members: &[MemberId]) -> Vec<(u32, MemberId)> {
         let slots = members.iter().flat_map(|member| self.nodes[member].open.keys().copied());
         let owner = |slot| members.iter().copied().find(|member| has(&self.nodes[member].own().slots, slot));
         slots.filter_map(|slot| Some((slot, owner(slot)?))).collect()
     }
 
-    /// The platform's own part of the script: of keys that are at several masters the owner's stays, or that of whom it goes to.
+    /// Muster's own part of the script: of a duplicated key, it keeps the owner's copy, or else the importing node's.
     fn keep_once(&mut self, members: &[MemberId]) {
         for (slot, owner) in self.moves(members) {
             let takes = members.iter().copied().find(|other| *other != owner && self.is_open(*other, slot));
@@ -120,7 +120,7 @@ impl Redis {
         self.nodes[&member].open.contains_key(&slot)
     }
 
-    /// Brings the keys of each such hash slot together at its owner. Gives up where one is there twice.
+    /// `--cluster fix`: moves the keys of each unfinished migration to the owner. Skips a hash slot with a duplicated key.
     fn end_moves(&mut self, members: &[MemberId]) {
         for (slot, owner) in self.moves(members) {
             let keys: Vec<usize> = (0..ALL).filter(|key| slot_of(*key) == slot).collect();
@@ -146,7 +146,7 @@ impl Redis {
         }
     }
 
-    /// Hash slots with their keys go from one master to another; its replicas have them a step later.
+    /// Migrates a number of hash slots with their keys. The target's replicas get them one tick later.
     fn give(&mut self, from: MemberId, to: MemberId, mut slots: u32, now: u64) {
         let mut taken = Ranges::new();
         let source = self.nodes.get_mut(&from).expect("a known node");
@@ -180,7 +180,7 @@ impl Redis {
         }
     }
 
-    /// Hosts of masters between which a hash slot is on its way.
+    /// The hosts of the masters with an unfinished migration.
     pub fn moving(&self) -> Vec<usize> {
         let open = |(member, _): &(&MemberId, &super::node::Process)| !self.nodes[*member].open.is_empty();
         self.processes.iter().filter(open).map(|(_, process)| process.host).collect()

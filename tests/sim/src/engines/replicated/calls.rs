@@ -1,4 +1,4 @@
-//! Commands to fake servers of a replicated Redis, with the answers that real ones give.
+//! The commands of a modelled replicated Redis, with the replies of a real one.
 
 use std::net::Ipv4Addr;
 
@@ -17,7 +17,7 @@ use crate::host::FakeHost;
 type Answer = Result<Value, String>;
 
 impl Replicated {
-    /// Questions: the answers by the names of the calls, and whether all succeeded.
+    /// Runs a probe's calls. Returns their replies by name, as an error if any call failed.
     pub fn ask(&self, hosts: &[FakeHost], at: usize, member: MemberId, ask: &RespAsk, now: u64) -> Said {
         let answers = ask.calls.iter().map(|call| {
             let answer = match self.target(hosts, at, member, call.address, now) {
@@ -30,7 +30,7 @@ impl Replicated {
         told(answers.collect())
     }
 
-    /// The same for commands that change something.
+    /// The same for commands that change state.
     pub fn act(&mut self, moment: &mut Moment<'_>, at: usize, member: MemberId, ask: &RespAsk) -> Said {
         let mut answers = Vec::new();
         for call in &ask.calls {
@@ -78,7 +78,7 @@ impl Replicated {
                 let beats = self.beats(member);
                 Ok(if beats == 0 { Value::Null } else { json!(beats.to_string()) })
             }
-            // Its own probe asks for it all the time: `write` counts it.
+            // Probes cannot change the model, so `write` adds the heartbeats on a timer.
             ["INCR", "muster:beat"] => self.may_write(member, now).map(|()| json!(self.beats(member))),
             ["SET", "muster:beat", "1"] => self.may_write(member, now).map(|()| json!("OK")),
             _ => Err(format!("ERR not simulated: {}", words.join(" "))),
@@ -164,7 +164,7 @@ impl Replicated {
                 self.say(member, epoch, leads, now);
                 ok()
             }
-            // Held while it gives its role away, and refused by a replica.
+            // This script is blocked during a handover, and refused by a replica.
             ["EVAL", _, "1", "muster:master", _] => {
                 let failed = self.processes.get(&member).is_some_and(|p| p.leads() && p.hand_over.is_none());
                 if failed {
@@ -172,7 +172,7 @@ impl Replicated {
                 }
                 ok()
             }
-            // All commands of one question are carried out at one moment here.
+            // The model already runs all calls of a request atomically.
             ["MULTI" | "EXEC"] => ok(),
             ["FAILOVER", "ABORT"] => self.abort(member),
             ["REPLICAOF", ..] | ["FAILOVER", ..] if self.processes[&member].hand_over.is_some() => {
@@ -200,7 +200,7 @@ impl Replicated {
         }
     }
 
-    /// A master writes the term into its data, with itself in it or whom it is about to give its role to.
+    /// Writes the term into a master's data. It names that master, or the target of its handover.
     fn say(&mut self, member: MemberId, epoch: u64, leads: MemberId, now: u64) {
         let of = *self.terms.entry(epoch).or_insert(leads);
         if of != member {
@@ -217,7 +217,7 @@ impl Replicated {
         }
     }
 
-    /// The hand-over came to nothing.
+    /// Names this master in the term again, after a failed handover.
     pub(super) fn take_back(&mut self, member: MemberId, now: u64) {
         let term = self.rows.term(self.disks.get(&member).and_then(|disk| disk.head));
         if let Some((epoch, _)) = term {
@@ -243,7 +243,7 @@ impl Replicated {
         Ok(json!("OK"))
     }
 
-    /// One that follows its heir already is a master again.
+    /// `FAILOVER ABORT`: a server that already follows the target becomes a master again.
     fn abort(&mut self, member: MemberId) -> Answer {
         let none = || "ERR No failover in progress.".to_owned();
         let process = self.processes.get_mut(&member).ok_or_else(none)?;

@@ -1,6 +1,7 @@
-//! The fake Redis in mode `replicated`: one master and its replicas, asynchronous copies, streams with offsets, the start
-//! script that looks around, the hand-over of the engine. Ground truth: at most one takes writes, and an acknowledged row is lost
-//! only when another one takes over from a lost master, or with its host's power; then no more than that can explain.
+//! A model of Redis with `mode: replicated`: asynchronous replication streams with offsets, the start script's choice of a
+//! role, and the `FAILOVER` handover. It checks that there is at most one master, and that only a failover or a power cut
+//! loses acknowledged rows, and no more than it explains.
+//!
 //! Before a growth, the only server has `mode: single` and starts as the master.
 
 mod calls;
@@ -20,18 +21,17 @@ use super::{Moment, REPLICATED, file, runs};
 use crate::plant::Plant;
 use crate::world::TICK;
 
-/// A full copy from the master.
+/// The duration of a full resynchronization.
 const COPY: u64 = 1_500;
-/// A replica that said nothing for longer does not count for `min-replicas-to-write`.
+/// A replica that has been silent for longer does not count for `min-replicas-to-write`.
 const LAG_MAX: u64 = 5_000;
-/// What a log may lack after its host's power was cut.
+/// The milliseconds of writes that a power cut may take from the append-only file.
 const UNSYNCED: u64 = 1_000;
-/// Time between two heartbeats of a master's agent.
+/// The interval of the heartbeats that the agent writes to a master.
 const BEAT: u64 = 2_000;
-/// An operator's word that a host is off or does not matter counts for so long.
+/// How long an operator's confirmation about a host is valid.
 const WORD: u64 = 60_000;
 
-/// One service.
 #[derive(Debug, Default)]
 pub struct Replicated {
     plant: Option<Plant>,
@@ -40,12 +40,12 @@ pub struct Replicated {
     processes: BTreeMap<MemberId, Process>,
     streams: u64,
     min_replicas: usize,
-    /// The newest acknowledged row that counts, and who acknowledged it.
+    /// The newest acknowledged row that must survive, and the master that acknowledged it.
     newest: Option<Row>,
     last: Option<MemberId>,
-    /// Who may lead in which term, as it was written.
+    /// The first master that was written for each term.
     terms: BTreeMap<u64, MemberId>,
-    /// Hosts that an operator spoke of, and when.
+    /// When an operator last confirmed that a host is off, or that its data may be lost.
     words: BTreeMap<usize, u64>,
     /// The last master, if it has been fenced since it last served other hosts.
     fenced: Option<MemberId>,
@@ -53,12 +53,11 @@ pub struct Replicated {
 }
 
 impl Replicated {
-    /// With a planted bug, or without.
     pub fn new(plant: Option<Plant>) -> Self {
         Self { plant, ..Self::default() }
     }
 
-    /// One moment.
+    /// Advances the model by one tick, and returns any broken invariant.
     pub fn tick(&mut self, moment: &mut Moment<'_>) -> Result<(), String> {
         let running = runs(moment.hosts, REPLICATED, moment.now);
         if running.is_empty() && self.disks.is_empty() {
@@ -83,7 +82,7 @@ impl Replicated {
         self.wrong.take().map_or(Ok(()), Err)
     }
 
-    /// Processes that do not run any more. Power that was cut takes what the log had not on the disk yet.
+    /// Removes the processes that have ended. A power cut discards their unsynced rows.
     fn end(&mut self, moment: &mut Moment<'_>, running: &[(MemberId, usize)]) {
         let is_over = |id: &MemberId, process: &Process| {
             let runs = running.iter().any(|(member, at)| member == id && *at == process.host);
@@ -127,7 +126,7 @@ impl Replicated {
         self.processes.insert(member, process);
     }
 
-    /// The start script, as in `replica.sh`: looks around, and does a moment later what it decided then.
+    /// The start script, `replica.sh`: queries the peers, and takes the chosen role one tick later.
     fn settle(&mut self, moment: &Moment<'_>) {
         let settling = |p: &Process| p.settles && p.role == Role::Follows(Ipv4Addr::LOCALHOST);
         let members: Vec<MemberId> =
@@ -172,13 +171,13 @@ impl Replicated {
         }
     }
 
-    /// Who answers at an address, as seen from a host.
+    /// The server that a host reaches at an address.
     fn at(&self, moment: &Moment<'_>, from: usize, address: Ipv4Addr) -> Option<(MemberId, &Process)> {
         let near = |p: &Process| p.at == address && moment.links(from, p.host, REPLICATED);
         self.processes.iter().find(|(_, process)| near(process)).map(|(id, process)| (*id, process))
     }
 
-    /// Replicas take what their master has, one step behind it; what cannot be continued is copied as a whole.
+    /// Replicates with a lag of one tick. A stream that cannot be continued needs a full resynchronization.
     fn copy(&mut self, moment: &Moment<'_>) {
         let now = moment.now;
         let members: Vec<MemberId> = self.processes.keys().copied().collect();
@@ -186,7 +185,7 @@ impl Replicated {
             let Role::Follows(address) = self.processes[&member].role else { continue };
             let own = &self.processes[&member];
             let master = self.at(moment, own.host, address).filter(|(id, _)| *id != member);
-            // Replicas of replicas get what those have.
+            // A connected replica can itself be a source.
             let source = master.map(|(id, p)| {
                 let continues = p.can_continue(own.stream, own.offset) && own.offset > 1;
                 (self.disks[&id].head, p.offset, p.stream, p.leads() || p.linked(now), continues)
@@ -202,7 +201,7 @@ impl Replicated {
             }
             let disk = self.disks.entry(member).or_default();
             let first = process.coming.is_none();
-            // At first the rest of a stream is only asked for.
+            // A partial resynchronization delivers nothing in its first tick.
             let came =
                 process.coming.replace((head, offset)).or_else(|| (!continues).then_some((head, offset)));
             if let Some((row, offset)) = came {
@@ -215,7 +214,7 @@ impl Replicated {
         }
     }
 
-    /// The engine's own hand-over: writes are held until the replica has everything, then the master follows it.
+    /// `FAILOVER`: the master blocks writes until the target has caught up, and then follows it.
     fn hand_over(&mut self, moment: &mut Moment<'_>) {
         let now = moment.now;
         let members: Vec<MemberId> = self.processes.keys().copied().collect();
@@ -249,7 +248,7 @@ impl Replicated {
                     else {
                         continue;
                     };
-                    // Only a replica in the same stream takes over; another one refuses, and the old master goes on.
+                    // Only a replica of the same stream takes over. Otherwise the old master resumes.
                     let takes = heir.stream == stream && heir.role == Role::Follows(own);
                     self.streams += 1;
                     let next = self.streams;
@@ -277,7 +276,7 @@ impl Replicated {
         self.processes.values().filter(good).count() >= self.min_replicas
     }
 
-    /// Every master that may acknowledges one row.
+    /// Each writable master acknowledges one row.
     fn write(&mut self, moment: &Moment<'_>) -> Result<(), String> {
         let now = moment.now;
         let masters: Vec<MemberId> =
@@ -316,8 +315,8 @@ impl Replicated {
         self.words.get(&host).is_some_and(|at| now - at <= WORD)
     }
 
-    /// What a new master may lack: nothing after a hand-over; what it had not received yet of a master that was lost, and nothing
-    /// that another replica has; after a restart nothing but what its host's power took.
+    /// Checks the rows that a new master lacks, and accepts their loss. A handover may lose nothing, and a restart only what
+    /// a power cut took. A failover may lose only rows that neither this nor another reachable member had received.
     fn account(&mut self, moment: &Moment<'_>, member: MemberId, planned: bool) -> Result<(), String> {
         let now = moment.now;
         let disk = &self.disks[&member];
@@ -358,8 +357,8 @@ impl Replicated {
         Ok(())
     }
 
-    /// Whether nothing tells that the other one has more than a new master had: as many heartbeats, and its place in the stream is
-    /// forgotten since its start, or of another stream.
+    /// Whether the core cannot tell that `other` is ahead of the new master: it has as many heartbeats, and its offset was
+    /// reset by a restart or belongs to another stream.
     fn looks_alike(&self, member: MemberId, other: MemberId) -> bool {
         let beats = |member: MemberId| self.rows.beats(self.disks[&member].head);
         let place = &self.processes[&other];
@@ -368,18 +367,18 @@ impl Replicated {
         beats(member) == beats(other) && (place.offset <= 1 || apart)
     }
 
-    /// Whether power that was cut may have taken what was written then. A replica copies what its master has left.
+    /// Whether a power cut of this member may have lost a row written at that time. Its replicas then lose the row too.
     fn is_torn(&self, member: MemberId, at: u64) -> bool {
         let cuts = self.disks.get(&member).map(|disk| disk.cuts.as_slice()).unwrap_or_default();
         cuts.iter().any(|cut| at <= *cut && *cut <= at + UNSYNCED + TICK)
     }
 
-    /// An operator says that this host is off, or that what it has does not matter.
+    /// Records an operator's confirmation that this host is off, or that its data may be lost.
     pub fn word(&mut self, host: usize, now: u64) {
         self.words.insert(host, now);
     }
 
-    /// A container is told to stop: its replicas get what they lack first.
+    /// A clean shutdown, before which connected replicas catch up.
     pub fn stop(&mut self, member: MemberId, now: u64) {
         let Some(process) = self.processes.get_mut(&member) else { return };
         process.over = true;
@@ -396,7 +395,7 @@ impl Replicated {
         }
     }
 
-    /// Whether a member's data is on another member too, in sync.
+    /// Whether the member is at either end of a working replication link.
     pub fn spares(&self, member: MemberId) -> bool {
         let Some(process) = self.processes.get(&member) else { return false };
         let follows = |of: &Process, whom: &Process| of.role == Role::Follows(whom.at) && of.coming.is_some();
@@ -406,7 +405,7 @@ impl Replicated {
         }
     }
 
-    /// Empties the data of a stopped member. Not before the first term is in it: until then nobody can tell it from a new one.
+    /// Destroys a stopped member's data. Returns false before its first term, when it is indistinguishable from a new one.
     pub fn empty(&mut self, member: MemberId) -> bool {
         if self.rows.term(self.disks.get(&member).and_then(|disk| disk.head)).is_none() {
             return false;
@@ -417,7 +416,7 @@ impl Replicated {
         true
     }
 
-    /// Whether it serves as its role asks.
+    /// Whether the member is a connected replica, or a master that is writable or handing over.
     pub fn ready(&self, member: MemberId, now: u64) -> bool {
         let Some(process) = self.processes.get(&member) else { return false };
         if process.leads() { self.takes_writes(member, now) || process.holds() } else { process.linked(now) }
@@ -428,7 +427,7 @@ impl Replicated {
         self.processes.get(&member).is_some_and(Process::leads) && !self.ready(member, now)
     }
 
-    /// What is still missing when everything should be right.
+    /// Why the service has not converged, if it has not.
     pub fn missing(&self) -> Option<String> {
         let masters: Vec<&Process> = self.processes.values().filter(|process| process.leads()).collect();
         let [master] = masters.as_slice() else {

@@ -1,4 +1,4 @@
-//! One fake server: what it has on its disk, and what its process knows besides. Decides nothing of the others.
+//! The state of one server of a modelled replicated Redis.
 
 use std::net::Ipv4Addr;
 
@@ -6,67 +6,66 @@ use muster_model::ids::MemberId;
 
 use super::rows::Row;
 
-/// Everything that outlives the process.
+/// A server's persistent state.
 #[derive(Debug, Clone, Default)]
 pub struct Disk {
-    /// Its newest row; absent = it is empty.
+    /// Its newest row, or `None` if it is empty.
     pub head: Option<Row>,
-    /// Power that is cut does not take what there was up to this row.
+    /// The last row that was synced to disk, and so survives a power cut.
     pub synced: Option<Row>,
-    /// When it last had everything that its master had.
+    /// When it was last in sync with its master.
     pub taken: u64,
     /// When other hosts could last reach it as a master.
     pub reached: u64,
-    /// When its host's power was cut, and took the end of its log with it.
+    /// The times of its host's power cuts.
     pub cuts: Vec<u64>,
 }
 
-/// What it does for the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     Master,
     Follows(Ipv4Addr),
 }
 
-/// A hand-over that its master carries out.
+/// The phase of a master's `FAILOVER`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HandOver {
-    /// Writes are held until the replica has everything, or until then.
+    /// Writes are blocked until the target has caught up, or until the deadline.
     Waits { to: MemberId, until: u64 },
-    /// It follows the replica already, and asks it to take over until it hears an answer.
+    /// It follows the target already, and repeats the request to take over until it gets a reply.
     Asks { to: MemberId },
 }
 
-/// What one process knows.
+/// A server's volatile state.
 #[derive(Debug, Clone)]
 pub struct Process {
     pub host: usize,
     pub at: Ipv4Addr,
-    /// How often its host had lost power when it began.
+    /// Its host's count of power cuts when it started.
     pub cuts: u32,
     pub role: Role,
-    /// The start script is still looking around.
+    /// The start script has not given it a role yet.
     pub settles: bool,
-    /// What it saw when it looked last, and does now.
+    /// The role that the start script chose in the previous tick.
     pub resolved: Option<Role>,
-    /// Its stream, the one before it with the offset up to which it is the same, and how far it is in it.
+    /// Its replication ID, the previous one with the offset at which they diverge, and its current offset.
     pub stream: u64,
     pub earlier: Option<(u64, u64)>,
     pub offset: u64,
-    /// The link to its master stands from then on; absent = no link.
+    /// When the synchronization with its master completes. `None` while disconnected.
     pub link: Option<u64>,
-    /// What its master sent and what it has not taken in yet, with the offset.
+    /// The row and offset in transit from its master.
     pub coming: Option<(Option<Row>, u64)>,
     /// When it last heard its master.
     pub heard: u64,
-    /// What it writes is on its disk at once.
+    /// `appendfsync always`.
     pub syncs: bool,
     pub hand_over: Option<HandOver>,
-    /// It was made master and has not written since. True inside = by a hand-over that waits for everything.
+    /// Set from its promotion until its first write. True for a handover, which may lose nothing.
     pub made: Option<bool>,
     /// Another member became the master while this one was fenced.
     pub superseded: bool,
-    /// It was told to stop.
+    /// A clean shutdown was requested.
     pub over: bool,
     /// Its clients run long scripts, and one is running.
     pub has_scripts: bool,
@@ -74,7 +73,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// It started a moment ago: nobody's replica.
+    /// A server starts as a replica of the loopback address, and so refuses writes.
     pub const fn new(host: usize, at: Ipv4Addr, cuts: u32, stream: u64) -> Self {
         Self {
             host,
@@ -103,7 +102,7 @@ impl Process {
         self.role == Role::Master
     }
 
-    /// Its writes are held.
+    /// Whether a handover blocks its writes.
     pub const fn holds(&self) -> bool {
         matches!(self.hand_over, Some(HandOver::Waits { .. }))
     }
@@ -112,7 +111,7 @@ impl Process {
         !self.leads() && self.link.is_some_and(|until| until <= now)
     }
 
-    /// Takes writes from now on, in a stream of its own that begins where the other one ended.
+    /// Promotes it, with a new stream that continues the previous one.
     pub fn lead(&mut self, stream: u64, planned: bool) {
         self.earlier = Some((self.stream, self.offset));
         (self.role, self.stream, self.link, self.coming) = (Role::Master, stream, None, None);
@@ -127,7 +126,7 @@ impl Process {
         self.settles &= master == Ipv4Addr::LOCALHOST;
     }
 
-    /// What a replica in this stream at this offset lacks can be sent from here.
+    /// Whether a replica at this position can resynchronize partially.
     pub fn can_continue(&self, stream: u64, offset: u64) -> bool {
         let in_own = stream == self.stream && offset <= self.offset;
         in_own || self.earlier.is_some_and(|(earlier, upto)| stream == earlier && offset <= upto)

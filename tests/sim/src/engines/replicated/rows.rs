@@ -1,8 +1,8 @@
-//! Every row that was ever written, as a tree: who has which row has all rows before it. Knows no process.
+//! All rows ever written, as a tree. A server that has a row also has all of its ancestors.
 
 use muster_model::ids::MemberId;
 
-/// A place in the data.
+/// A position in the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Row(usize);
 
@@ -11,7 +11,7 @@ struct Written {
     before: Option<Row>,
     number: u64,
     at: u64,
-    /// The word that the data carries since this row or an earlier one.
+    /// The value of `muster:master` as of this row: a term and its master.
     term: Option<(u64, MemberId)>,
     /// Heartbeats up to this row.
     beats: u64,
@@ -25,12 +25,11 @@ pub enum Content {
     Term(u64, MemberId),
 }
 
-/// The tree.
 #[derive(Debug, Default)]
 pub struct Rows(Vec<Written>);
 
 impl Rows {
-    /// The next row.
+    /// Appends a row.
     pub fn write(&mut self, before: Option<Row>, at: u64, content: Content) -> Row {
         let number = before.map_or(0, |row| self.number(row)) + 1;
         let (mut term, mut beats) = (self.term(before), self.beats(before));
@@ -43,7 +42,7 @@ impl Rows {
         Row(self.0.len() - 1)
     }
 
-    /// Whether whoever has `newer` has `older` too.
+    /// Whether `older` is `newer` or one of its ancestors.
     pub fn contains(&self, newer: Option<Row>, older: Row) -> bool {
         let mut at = newer;
         while let Some(row) = at.filter(|row| self.number(*row) > self.number(older)) {
@@ -52,7 +51,7 @@ impl Rows {
         at == Some(older)
     }
 
-    /// Rows of `newest` and before it that whoever has `head` does not have, the newest first.
+    /// The rows up to `newest` that a server at `head` lacks, newest first.
     pub fn lacking(&self, head: Option<Row>, newest: Option<Row>) -> Vec<Row> {
         let (mut lacking, mut at) = (Vec::new(), newest);
         while let Some(row) = at.filter(|row| !self.contains(head, *row)) {
@@ -81,7 +80,7 @@ impl Rows {
         head.map_or(0, |row| self.0[row.0].beats)
     }
 
-    /// The word that the data carries.
+    /// The value of `muster:master`: a term and its master.
     pub fn term(&self, head: Option<Row>) -> Option<(u64, MemberId)> {
         head.and_then(|row| self.0[row.0].term)
     }

@@ -1,4 +1,4 @@
-//! What the fake server and its entrypoint answer.
+//! The responses of a modelled MinIO server and its entrypoint.
 
 use muster_model::ids::MemberId;
 use muster_model::plan::{Ask, S3What};
@@ -10,7 +10,7 @@ use crate::host::FakeHost;
 use crate::plant::Plant;
 
 impl Minio {
-    /// The answer to a question, or to a call that changes something: users and buckets are not kept.
+    /// Responds to a probe or a request. Users and buckets are not stored.
     pub fn ask(&self, hosts: &[FakeHost], member: MemberId, ask: &Ask, now: u64) -> Said {
         let Some(process) = self.processes.get(&member) else { return no("connection refused") };
         let takes = self.takes(hosts, member, now) || self.plant == Some(Plant::CanaryLies);

@@ -1,4 +1,4 @@
-//! A heal of everything, as the platform asks for it: what enough drives have, all that are reached get.
+//! The full heal that Muster requests: every object with a read quorum is copied to all reachable drives.
 
 use muster_model::ids::MemberId;
 use serde_json::json;
@@ -8,7 +8,7 @@ use crate::engines::{Said, no, yes};
 use crate::host::FakeHost;
 
 impl Minio {
-    /// Through this member, at once and to its end.
+    /// Runs a complete heal through this member, within one tick.
     pub fn heal_all(&mut self, hosts: &[FakeHost], member: MemberId, now: u64) -> Said {
         if !self.processes.get(&member).is_some_and(|process| process.online) {
             return no("connection refused");

@@ -1,6 +1,6 @@
-//! The fake MinIO: one erasure set over the drives of all members, its quorums, formatting, healing, the half-blind start
-//! and the comparison of configurations. Ground truth: an acknowledged object stays readable, the set is formatted once, an
-//! emptied drive is never taken as new, and no stop of ours takes the quorum for writes away.
+//! A model of MinIO: one erasure set over all members' drives, its quorums, formatting, healing, the write delay after a
+//! start, and the comparison of configurations. It checks that acknowledged objects stay readable, that the set is formatted
+//! once, that an emptied drive is never reused as a new one, and that no planned stop breaks the write quorum.
 
 mod calls;
 mod heal;
@@ -14,11 +14,11 @@ use super::{Moment, S3, file, runs};
 use crate::host::FakeHost;
 use crate::plant::Plant;
 
-/// A restarted server refuses writes for this long at most: milliseconds.
+/// The longest time for which a restarted server refuses writes, in milliseconds.
 const BLIND: u64 = 6_000;
-/// Filling a fresh drive.
+/// The range of the time to heal a new drive.
 const HEALING: (u64, u64) = (2_000, 8_000);
-/// Objects that a stale drive gets back in one step.
+/// The objects that a stale drive recovers per tick.
 const HEALED: usize = 50;
 
 /// The drive of one member.
@@ -34,15 +34,15 @@ struct Process {
     host: usize,
     slot: u32,
     at: Ipv4Addr,
-    /// Image, command and environment, which all compare at their start.
+    /// The image, command and environment, which servers compare when they start.
     config: String,
-    /// It met enough others that are as it is.
+    /// It has found enough peers with the same configuration.
     online: bool,
     sees_at: u64,
     over: bool,
 }
 
-/// How many servers `http://store-{1...3}:9000/data1` names; a path names none but its own.
+/// The number of servers in `http://store-{1...3}:9000/data1`, or 1 for a plain path.
 fn servers(drives: &str) -> usize {
     let last = drives.split_once("{1...").and_then(|(_, rest)| rest.split_once('}'));
     last.and_then(|(last, _)| last.parse().ok()).unwrap_or(1)
@@ -57,21 +57,20 @@ pub struct Minio {
     processes: BTreeMap<MemberId, Process>,
     formatted: bool,
     had_data: BTreeSet<MemberId>,
-    /// Told to stop, and not back yet.
+    /// The members that were shut down, and are not online again.
     stopped: BTreeSet<MemberId>,
-    /// What each server was started as last, running or not.
+    /// The configuration with which each server last started.
     configs: BTreeMap<MemberId, String>,
     objects: u32,
     hosts: usize,
 }
 
 impl Minio {
-    /// With a planted bug, or without.
     pub fn new(plant: Option<Plant>) -> Self {
         Self { plant, ..Self::default() }
     }
 
-    /// Drives whose loss every object survives.
+    /// The number of drives that may be lost.
     const fn parity(&self) -> usize {
         match self.hosts {
             0 | 1 => 0,
@@ -89,14 +88,14 @@ impl Minio {
         if data == self.parity() { data + 1 } else { data }
     }
 
-    /// One moment.
+    /// Advances the model by one tick, and returns any broken invariant.
     pub fn tick(&mut self, moment: &mut Moment<'_>) -> Result<(), String> {
         let running = runs(moment.hosts, S3, moment.now);
         if running.is_empty() && self.drives.is_empty() {
             return Ok(());
         }
-        // First, by what the guards were answered from: nothing closes the gap between a guard and its stop, and a drive may be
-        // lost in it.
+        // Stops are checked first, against the state that their guards saw. A drive can be lost between a guard and its
+        // stop, and nothing can prevent that.
         self.judge_stops(moment)?;
         let has_data = |id: &MemberId| {
             moment.hosts.iter().any(|host| host.volumes.get(id).is_some_and(|volume| volume.data))
@@ -143,7 +142,7 @@ impl Minio {
         self.processes.insert(member, process);
     }
 
-    /// The members that a member finds under the names it was given.
+    /// The unfenced peers that a member reaches at the addresses in its `/etc/hosts`.
     fn peers(&self, hosts: &[FakeHost], member: MemberId, now: u64) -> Vec<MemberId> {
         let Some(me) = self.processes.get(&member) else { return Vec::new() };
         let names = file(&hosts[me.host], member, "/etc/hosts");
@@ -163,7 +162,7 @@ impl Minio {
         self.processes.iter().filter(|(id, other)| **id != member && near(other)).map(|(id, _)| *id).collect()
     }
 
-    /// Members whose drives a member reaches, its own among them.
+    /// The members whose drives a member reaches, including itself.
     fn reaches(&self, hosts: &[FakeHost], member: MemberId, now: u64) -> Vec<MemberId> {
         let mut all = self.peers(hosts, member, now);
         all.push(member);
@@ -171,7 +170,7 @@ impl Minio {
         all
     }
 
-    /// A server begins to serve once enough others are as it is; later it looks no more.
+    /// Brings a server online once enough peers have its configuration. It does not compare again later.
     fn meet(&mut self, moment: &Moment<'_>) {
         let waiting: Vec<MemberId> =
             self.processes.iter().filter(|(_, process)| !process.online).map(|(id, _)| *id).collect();
@@ -188,7 +187,7 @@ impl Minio {
         }
     }
 
-    /// The set is formatted when all are there; a fresh drive of a formatted set is filled from the others.
+    /// Formats the set once all servers are present. A new drive in a formatted set starts to heal.
     fn format(&mut self, moment: &mut Moment<'_>) -> Result<(), String> {
         let fresh: Vec<MemberId> = self
             .processes
@@ -220,7 +219,7 @@ impl Minio {
         Ok(())
     }
 
-    /// What a drive lacks comes back from the others.
+    /// Copies missing objects to each drive in the background.
     fn heal(&mut self, moment: &Moment<'_>) {
         let lacking = self.drives.iter().filter(|(_, drive)| !self.is_full(drive));
         let lacking: Vec<MemberId> = lacking.map(|(id, _)| *id).collect();
@@ -246,7 +245,7 @@ impl Minio {
         }
     }
 
-    /// One object is written through the first member that takes it.
+    /// Writes one object through the first member that accepts it.
     fn put(&mut self, moment: &Moment<'_>) {
         let members: Vec<MemberId> = self.processes.keys().copied().collect();
         let through = members.into_iter().find(|member| self.takes(moment.hosts, *member, moment.now));
@@ -260,7 +259,7 @@ impl Minio {
         }
     }
 
-    /// Whether a canary passes through the member.
+    /// Whether a write through this member succeeds.
     fn takes(&self, hosts: &[FakeHost], member: MemberId, now: u64) -> bool {
         let Some(process) = self.processes.get(&member) else { return false };
         let spared = usize::from(self.plant == Some(Plant::WeakQuorum));
@@ -269,21 +268,21 @@ impl Minio {
             && self.reaches(hosts, member, now).len() + spared >= self.write_quorum()
     }
 
-    /// Every object is on the drive, and it does not heal.
+    /// Whether the drive has every object, and is not healing.
     fn is_full(&self, drive: &Drive) -> bool {
         drive.objects.len() == self.objects as usize && drive.heals_until.is_none()
     }
 
-    /// How many slots have drives for which it holds.
+    /// The number of slots with a matching drive.
     fn count_slots(&self, wanted: impl Fn(&Drive) -> bool) -> usize {
         let drives = self.drives.iter().filter(|(_, drive)| wanted(drive));
         drives.filter_map(|(id, _)| self.slots.get(id)).collect::<BTreeSet<_>>().len()
     }
 
-    /// Every acknowledged object must be on as many drives as a read needs, wherever they are.
+    /// Checks that every acknowledged object is on a read quorum of drives, reachable or not.
     fn judge_objects(&self) -> Result<(), String> {
         let need = self.read_quorum();
-        // Mostly these are enough, and no object has to be looked for.
+        // Usually enough drives are complete, which saves checking each object.
         if self.count_slots(|drive| self.is_full(drive)) >= need {
             return Ok(());
         }
@@ -296,20 +295,20 @@ impl Minio {
         Ok(())
     }
 
-    /// A container is told to stop.
+    /// Requests a clean shutdown.
     pub fn stop(&mut self, member: MemberId) {
         if let Some(process) = self.processes.get_mut(&member) {
             process.over = true;
         }
     }
 
-    /// Servers that were just told to stop: whatever hosts did meanwhile, the others must be enough for a write, if they were with them.
+    /// Checks that the shutdowns of this tick leave a write quorum, if there was one before.
     fn judge_stops(&mut self, moment: &Moment<'_>) -> Result<(), String> {
         let over = self.processes.iter().filter(|(_, process)| process.over);
         let over: Vec<(MemberId, String)> = over.map(|(id, process)| (*id, process.config.clone())).collect();
         for (member, config) in over {
-            // Changed servers serve only together with enough others like them: the first ones are changed back to back.
-            // One of them may be down with its host by then.
+            // An updated server needs peers with its configuration, so the first ones are updated back to back. One of them
+            // may have lost its host by now.
             let changed = |id: &MemberId| self.configs.get(id).is_some_and(|other| *other != config);
             let joins = self.processes.values().any(|process| !process.online && process.config != config)
                 || self.stopped.iter().any(changed);
@@ -340,12 +339,11 @@ impl Minio {
             && others.filter(|(_, drive)| self.is_full(drive)).count() >= self.read_quorum()
     }
 
-    /// Whether it serves as its role asks.
     pub fn ready(&self, hosts: &[FakeHost], member: MemberId, now: u64) -> bool {
         self.takes(hosts, member, now)
     }
 
-    /// What is still missing when everything should be right.
+    /// Why the deployment has not converged, if it has not.
     pub fn missing(&self) -> Option<String> {
         self.judge_objects().err().or_else(|| {
             let heals = self.drives.values().any(|drive| drive.heals_until.is_some());
@@ -363,8 +361,8 @@ mod tests {
     use crate::spec::Platform;
     use crate::world::World;
 
-    /// One of three servers loses its data, and so many steps later another one is told to stop: whether its guard refuses that, and
-    /// the verdict.
+    /// Destroys the data of one of three servers, and stops another `steps` ticks later. Returns whether its guard would
+    /// have refused, and the result of the invariant check.
     fn stop_after_a_loss(steps: usize) -> (bool, Result<(), String>) {
         let mut world = World::new(1, 3, None);
         world.apply_spec(Platform::only(S3, 3).spec("good-0", 2));
