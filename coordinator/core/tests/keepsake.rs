@@ -1,5 +1,4 @@
-//! What agents keep for a rebuild, as committed bytes: today's program reads what each state format's program gave
-//! them, and loses nothing of it.
+//! Compatibility of recovery copies: the fixture of every state format is read without loss.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -15,7 +14,7 @@ fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(name)
 }
 
-/// Of the committed state, as a program of that format wrote it: the first one did not pack it.
+/// The recovery copy of a format's state fixture, encoded as in that format. Format 1 is not compressed.
 fn written(format: u32) -> Vec<u8> {
     let state = std::fs::read(fixture(&format!("state-{format}.json"))).expect("each format has a state");
     let state = decode_state(&state).expect("each format is read");
@@ -28,7 +27,7 @@ fn written(format: u32) -> Vec<u8> {
     }
 }
 
-/// Packed bytes differ between versions of the packer; the text in them must not.
+/// The decompressed JSON. The compressed bytes may differ between versions of the compressor.
 fn text(bytes: &[u8]) -> String {
     if bytes.starts_with(b"{") {
         return String::from_utf8(bytes.to_vec()).expect("JSON is text");

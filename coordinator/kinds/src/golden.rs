@@ -29,7 +29,6 @@ pub fn platform_of(services: Value) -> PlatformSpec {
     serde_json::from_value(value).unwrap()
 }
 
-/// A name.
 pub fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
@@ -46,7 +45,7 @@ pub fn platform(services: &[(&str, &str)]) -> PlatformSpec {
     PlatformSpec { services, ..serde_json::from_str(empty).unwrap() }
 }
 
-/// What is wrong with the first service of the platform: `path: message`.
+/// The validation problems of the service `it`, in a platform that also has `others`.
 pub fn problems(json: &str, others: &[(&str, &str)]) -> Vec<Problem> {
     let mut services = vec![("it", json)];
     services.extend(others);
@@ -55,7 +54,7 @@ pub fn problems(json: &str, others: &[(&str, &str)]) -> Vec<Problem> {
     kind(spec.kind.as_str()).unwrap().validate(&name("it"), &spec, &platform)
 }
 
-/// Asserts that there is one problem, at this path, and that it has a remedy.
+/// Asserts that there is exactly one problem, at this path, and that it has a hint.
 pub fn refused(json: &str, path: &str) {
     let problems = problems(json, &[]);
     let found: Vec<&str> = problems.iter().map(|problem| problem.path.as_str()).collect();
@@ -82,17 +81,17 @@ pub struct Scene {
 }
 
 impl Scene {
-    /// Renders the member at this place of `peers`.
+    /// Renders the member at this index of `peers`.
     pub fn render(&self, index: usize) -> Rendered {
         self.with(index, |kind, context| kind.render(context))
     }
 
-    /// The same before the member was seen with its data.
+    /// Renders that member as it is before it has data.
     pub fn render_newcomer(&self, index: usize) -> Rendered {
         self.with(index, |kind, context| kind.render(&RenderContext { newcomer: true, ..context.clone() }))
     }
 
-    /// The guard of the member at this place.
+    /// The stop guard of the member at this index.
     pub fn stop_guard(&self, index: usize) -> Option<Guard> {
         self.with(index, |kind, context| kind.stop_guard(context))
     }
@@ -124,7 +123,7 @@ impl Scene {
         kind(self.spec.kind.as_str()).unwrap()
     }
 
-    /// Used services have the members and proxies of [`postgres_ha`], and so do the parts of one.
+    /// Every used service, or child of one, gets the corresponding members of [`postgres_ha`].
     fn uses(&self) -> BTreeMap<Name, Used<'_>> {
         let used = |service: Name| {
             let (peers, children) = match service.as_str().rsplit_once('-') {
@@ -187,7 +186,7 @@ pub fn postgres_ha(json: &str) -> Scene {
     }
 }
 
-/// The service `bus`, which brings no other along, with these members.
+/// The service `bus`, with these members and no children.
 pub fn alone(json: &str, peers: Vec<Peer>) -> Scene {
     Scene {
         platform: platform(&[("bus", json)]),
@@ -302,7 +301,7 @@ pub fn running(service: &str, slot: u32, member: u64, answers: &[(&str, bool, Va
     }
 }
 
-/// A member of a service as decisions see it: its role and whether it is ready.
+/// The facts of a member with this role and readiness.
 pub fn member(slot: u32, role: &str, ready: bool) -> MemberFacts {
     MemberFacts {
         slot,

@@ -1,4 +1,4 @@
-//! Texts of a spec that try to become more than a text where they are rendered: each is refused, or read back as it was.
+//! Injection tests: a hostile string in a spec is either refused, or rendered so that it is read back unchanged.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::golden::{owner_of, postgres_ha, problems};
 
-/// What ends a text, a line, a list or a statement somewhere, or is filled in by a template or an agent.
+/// Delimiters of strings, lines, lists and statements, and the placeholders of templates and agents.
 const FRAGMENTS: &[&str] = &[
     "'",
     "\"",
@@ -51,7 +51,7 @@ const FRAGMENTS: &[&str] = &[
     "!include /etc/passwd",
 ];
 
-/// Where a name is written that goes on into SQL, a list of logins, a configuration file or the path of a call.
+/// Specs with `@` in place of a name that reaches SQL, an ACL, a configuration file or a request path.
 const NAMES: &[&str] = &[
     r#"{"kind":"postgres","users":[{"name":@}]}"#,
     r#"{"kind":"postgres","databases":[{"name":@}]}"#,
@@ -66,7 +66,7 @@ const NAMES: &[&str] = &[
     r#"{"kind":"app","image":"web:1","volumes":[{"name":@,"path":"/data"}]}"#,
 ];
 
-/// Some five hundred texts.
+/// About 500 strings built from the fragments.
 pub fn payloads() -> BTreeSet<String> {
     let mut all = BTreeSet::new();
     for one in FRAGMENTS {
@@ -78,7 +78,7 @@ pub fn payloads() -> BTreeSet<String> {
     all
 }
 
-/// What was accepted and what was refused, of all payloads.
+/// Validates a spec with each payload, and calls `accepted` for those that pass.
 fn judged(service: impl Fn(&str) -> String, accepted: impl Fn(&str, &str)) {
     let (mut good, mut refused) = (0, 0);
     for payload in payloads() {
@@ -125,14 +125,14 @@ fn a_variable_of_mariadb_stays_one_line() {
     });
 }
 
-/// Neither is it taken for an option where it is an argument of a program.
+/// A name must not be mistaken for a command-line option either.
 #[test]
 fn a_name_is_nothing_but_a_name() {
     let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_-".contains(c);
     for field in NAMES {
         let judge = |text: &str| problems(&field.replace('@', &json!(text).to_string()), &[]);
         assert_eq!(judge("good"), [], "{field}");
-        // A user of Redis is a word of its protocol and of its files, and never an argument.
+        // Redis user names are never command-line arguments.
         let may_begin = |text: &str| field.contains("redis") || !text.starts_with('-');
         for payload in payloads() {
             let is_name = payload.chars().all(plain) && may_begin(&payload);

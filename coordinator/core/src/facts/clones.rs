@@ -30,7 +30,7 @@ pub fn refreshed_from(operation: &Operation) -> Option<&Source> {
 /// The settings with which a service accepts the data of another.
 ///
 /// # Errors
-/// It does not.
+/// The service is not a clone of `original`, or the platform cannot run clones yet.
 pub fn consent<'a>(state: &'a State, name: &Name, original: &Name) -> Result<&'a CloneSettings, Reason> {
     let settings = state.services.get(name).and_then(|row| CloneSettings::of(&row.spec));
     let settings =

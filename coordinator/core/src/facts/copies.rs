@@ -118,7 +118,7 @@ impl<'a> Group<'a> {
     /// Whether the standby can take over at an operator's command.
     ///
     /// # Errors
-    /// Why not.
+    /// There is no complete copy, or its host is unavailable.
     pub fn has_usable_copy(&self) -> Result<Timestamp, Reason> {
         let (as_of, target) = self.as_of().zip(self.target()).ok_or_else(no_copy)?;
         let works = self.state.hosts.get(target).is_some_and(|host| host.works());
@@ -128,7 +128,7 @@ impl<'a> Group<'a> {
     /// Whether the standby takes over automatically if the host counts as lost at this time.
     ///
     /// # Errors
-    /// Why not.
+    /// The condition for an automatic failover that is not met.
     pub fn is_armed(&self, lost_at: Timestamp) -> Result<(), Reason> {
         let as_of = self.has_usable_copy()?;
         let standby = self.standby().filter(|standby| standby.automatic).ok_or_else(manual)?;

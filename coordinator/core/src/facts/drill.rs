@@ -18,11 +18,11 @@ use crate::model::drill::{DrillSpec, Fault, Hand, Target};
 use crate::state::format::FORMAT_4;
 use crate::state::{OperationKind, State};
 
-/// Health is not believed before this: reports of the time before the fault may still be on their way.
+/// The minimum time before health is checked, because reports from before the fault may still arrive.
 const OBSERVE_LEAST: Millis = Millis::seconds(5);
 
-/// Health counts only so long after the fault: one that lasts is over first (an outside hand's is not known here), and the
-/// platform must have noticed that a host is lost.
+/// The delay from the fault until health counts as recovery. It covers the fault's duration, which is unknown for an
+/// external fault, and the detection of a lost host.
 #[must_use]
 pub fn counts_after(drill: &DrillSpec, state: &State) -> Millis {
     let detection = state.spec().map(|spec| spec.detection).unwrap_or_default();
@@ -36,7 +36,6 @@ pub fn counts_after(drill: &DrillSpec, state: &State) -> Millis {
 pub struct Aim {
     /// The member; absent if the target is a coordinator.
     pub member: Option<MemberId>,
-    /// Its host.
     pub host: HostId,
     /// Its name in messages.
     pub title: String,
@@ -81,8 +80,7 @@ pub fn unsupported(state: &State, spec: &DrillSpec, now: Timestamp) -> Option<Re
     drillable.writes_as(facts.spec).err().or_else(frozen)
 }
 
-/// Why a drill would be unsafe now, or cannot be done; absent = it may begin. Asked before it is started, when it
-/// begins, and again immediately before the fault.
+/// Why the drill is unsafe or impossible now, if it is. Checked on request, at the start, and just before the fault.
 #[must_use]
 pub fn refusal(state: &State, spec: &DrillSpec, now: Timestamp) -> Option<Reason> {
     if let Some(why) = unsupported(state, spec, now) {
@@ -170,7 +168,7 @@ pub fn may_lose_writes(state: &State, spec: &DrillSpec) -> Option<String> {
         .then(|| format!("{} can lose acknowledged writes when a primary fails", names.join(", ")))
 }
 
-/// The member that a drill would be done to now.
+/// The member that a drill would target now.
 #[must_use]
 pub fn target_of<'a>(
     facts: &'a ServiceFacts<'_>,
@@ -182,8 +180,8 @@ pub fn target_of<'a>(
     fitting.min_by_key(|member| (target == Target::Leader && Some(member.slot) != leader, member.slot))
 }
 
-/// Whether a member plays the part that a drill is aimed at. Where members have no roles, all are alike: each takes
-/// writes, and each is one of several.
+/// Whether a member matches a drill's target. If no member has a role, each matches `Leader`, and also `Replica` if there
+/// are several.
 #[must_use]
 pub fn fits(facts: &ServiceFacts<'_>, kind: &dyn Kind, member: &MemberFacts, target: Target) -> bool {
     let role = |member: &MemberFacts| member.seen.as_ref().and_then(|seen| seen.role.clone());

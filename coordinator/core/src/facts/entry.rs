@@ -19,7 +19,6 @@ pub struct EntryPoint<'a> {
     state: &'a State,
     /// The gateway.
     pub name: &'a Name,
-    /// Its settings.
     pub settings: &'a Settings,
     /// What is recorded.
     pub entry: &'a Entry,

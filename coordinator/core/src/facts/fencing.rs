@@ -7,13 +7,13 @@ use muster_model::ids::{HostId, MemberId};
 
 use crate::state::{Member, State};
 
-/// Those that are shut out: hardly ever any.
+/// The members that are fenced off from their peers. Usually empty.
 #[must_use]
 pub fn members(state: &State) -> Vec<&Member> {
     state.members.values().filter(|member| member.shut_out.is_some()).collect()
 }
 
-/// Addresses that a host refuses: those of the [`members`] that peers of its own members are no longer.
+/// The addresses that a host blocks: those of the fenced [`members`] elsewhere that have a peer on this host.
 #[must_use]
 pub fn refused_by(state: &State, host: &HostId, shut_out: &[&Member]) -> Vec<Ipv4Addr> {
     let has_peer = |member: &Member| state.members_on(host).any(|(_, own)| own.is_of(&member.slot.service));
@@ -22,7 +22,7 @@ pub fn refused_by(state: &State, host: &HostId, shut_out: &[&Member]) -> Vec<Ipv
     addresses.into_iter().collect()
 }
 
-/// A host with another member of its service that does not say yet that it refuses this one.
+/// A peer's host that has not yet reported that it blocks this member.
 #[must_use]
 pub fn lets_in<'a>(state: &'a State, id: MemberId, member: &Member) -> Option<&'a HostId> {
     let refuses = |host: &HostId| {

@@ -43,7 +43,7 @@ use muster_model::view::Scheduling;
 /// Window in which several hosts going down count as one event.
 const BRAKE_WINDOW: Millis = Millis::seconds(60);
 
-/// Kind of a service. Absent only if this version does not know it (an older coordinator after a downgrade).
+/// `None` if this version does not know the service's kind, as after a downgrade.
 #[must_use]
 pub fn kind_of(service: &Service) -> Option<&'static dyn Kind> {
     kinds::kind(service.spec.kind.as_str())
@@ -55,7 +55,7 @@ pub fn policy_of(service: &Service) -> Policy {
     kind_of(service).map_or(Policy::DEFAULT, |kind| kind.policy(&service.spec))
 }
 
-/// What a service's members need.
+/// The slots, networks and resources that a service needs.
 #[must_use]
 pub fn layout_of(name: &Name, service: &Service) -> Option<Layout> {
     Some(kind_of(service)?.layout(name, &service.spec))
@@ -73,7 +73,7 @@ pub fn placed_layout(state: &State, name: &Name) -> Option<Layout> {
     Some(layout)
 }
 
-/// A service as decisions see it.
+/// The view of a service that its kind decides on.
 #[must_use]
 pub fn service_facts<'a>(state: &'a State, name: &'a Name, now: Timestamp) -> Option<ServiceFacts<'a>> {
     let service = state.services.get(name)?;
@@ -144,7 +144,8 @@ fn member_facts(state: &State, id: MemberId, member: &Member, now: Timestamp) ->
     }
 }
 
-/// What runs is not what its plan says while its agent does not stop it; then its container tells who is like it.
+/// The member's configuration variant. While its agent refuses to stop it, the container differs from the rendering, so the
+/// container's hash is used.
 fn variant(state: &State, member: &Member) -> String {
     if let Some(seen) = member.observed.as_ref().filter(|_| member.refused().is_some()) {
         return seen.container_hash.clone();
@@ -160,7 +161,7 @@ pub fn peers_of(state: &State, service: &Name) -> Vec<Peer> {
     state.members_of(service).values().filter_map(|(id, member)| peer(state, *id, member)).collect()
 }
 
-/// The same with those that run on until a new one serves.
+/// Like [`peers_of`], plus the members that keep running until their replacements serve.
 #[must_use]
 pub fn peers_and_outgoing(state: &State, service: &Name) -> Vec<Peer> {
     let outgoing = state.members.of(service).filter(|(_, member)| member.phase == Phase::Outgoing);
@@ -195,7 +196,7 @@ pub fn child_peers(state: &State, service: &Name) -> BTreeMap<Name, Vec<Peer>> {
         .collect()
 }
 
-/// Secrets that must exist and do not: the coordinator makes them.
+/// The missing secrets that the coordinator has to generate.
 #[must_use]
 pub fn needed_secrets(state: &State) -> Vec<String> {
     let wanted = state.services.iter().filter(|(_, service)| service.removing.is_none());
@@ -211,7 +212,7 @@ pub fn needed_secrets(state: &State) -> Vec<String> {
     names
 }
 
-/// Names of the secrets that a service has a use for, as it is written now.
+/// The names of the secrets that a service's current spec needs.
 pub fn secrets_of(name: &Name, service: &Service) -> impl Iterator<Item = String> + use<> {
     let kind = kind_of(service);
     let needs = kind.map(|kind| kind.secrets(name, &service.spec)).unwrap_or_default();
@@ -223,7 +224,7 @@ fn missing_secrets(state: &State, name: &Name, service: &Service) -> impl Iterat
     secrets_of(name, service).filter(|name| !state.secrets.contains_key(name))
 }
 
-/// Whether the secrets of a service's family, and of what it uses, exist.
+/// Whether the secrets of a service group, and of the services that it uses, exist.
 #[must_use]
 pub fn has_secrets(state: &State, name: &Name) -> bool {
     let has = |name: &Name, service: &Service| missing_secrets(state, name, service).next().is_none();
@@ -233,7 +234,7 @@ pub fn has_secrets(state: &State, name: &Name) -> bool {
         && uses.iter().all(|used| state.services.get(used).is_none_or(|service| has(used, service)))
 }
 
-/// Why nothing is retired or replaced now: too many hosts went down at about the same time.
+/// The reason for the mass-failure hold, if it is active. After many hosts fail together, nothing is retired or replaced.
 #[must_use]
 pub fn brake(state: &State) -> Option<String> {
     let allowed = (state.hosts.len() / 3).max(1);
@@ -256,8 +257,8 @@ pub fn brake(state: &State) -> Option<String> {
     })
 }
 
-/// Whether a slot is free to be filled: exclusive members only after the confirmed stop of the one before, or after an
-/// operator's word that it never comes back.
+/// Whether a slot may be filled. An exclusive slot requires that its previous member has stopped, or that an operator has
+/// confirmed its loss.
 #[must_use]
 pub fn slot_is_clear(state: &State, service: &Name, slot: u32, layout: &Layout) -> bool {
     let mut in_slot = state.members.of(service).filter(|(_, m)| m.slot.index == slot);

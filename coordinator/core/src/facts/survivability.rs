@@ -102,7 +102,7 @@ fn merge(facts: &mut ServiceFacts<'_>, hosts: &[HostId]) {
     }
 }
 
-/// A zone is one big host: its members are moved, on paper, to the zone's first host.
+/// Treats each zone as one host, by assigning its members to the zone's first host.
 fn merge_zones(state: &State, facts: &mut ServiceFacts<'_>) {
     for member in &mut facts.members {
         let zone = state.hosts.get(&member.host).map(|host| &host.zone);
@@ -115,7 +115,7 @@ fn merge_zones(state: &State, facts: &mut ServiceFacts<'_>) {
     }
 }
 
-/// Lines about every service that operators wrote, and about the coordinators.
+/// The survivability report for all top-level services and the coordinators.
 #[must_use]
 pub fn lines(state: &State, now: Timestamp, coordinators: &[CoordinatorView]) -> Vec<String> {
     let written = state.services.iter().filter(|(_, s)| s.parent.is_none() && s.internal.is_none());
@@ -159,7 +159,7 @@ pub fn promises(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
     lines
 }
 
-/// Hosts whose loss leaves too few coordinators to agree on anything.
+/// Names the hosts whose loss would cost the coordinators their quorum.
 pub fn coordinator_lines(state: &State, coordinators: &[CoordinatorView]) -> Vec<String> {
     let voters: Vec<&CoordinatorView> = coordinators.iter().filter(|c| c.voter).collect();
     if voters.is_empty() {
@@ -193,12 +193,12 @@ pub fn coordinator_lines(state: &State, coordinators: &[CoordinatorView]) -> Vec
     lines
 }
 
-/// It is known not to answer: its vote counts, and it gives none.
+/// Whether the coordinator is known to be unreachable. It still counts towards the quorum size.
 pub fn is_silent(coordinator: &CoordinatorView) -> bool {
     coordinator.reachable == Some(false)
 }
 
-/// A coordinator listens at this address.
+/// Whether a coordinator's endpoint has this IP address.
 pub fn endpoint_is_on(endpoint: &str, address: &str) -> bool {
     address_of(endpoint) == address
 }

@@ -16,7 +16,6 @@ const COPIES: usize = 2;
 #[derive(Debug, Clone, Copy)]
 pub struct HostImage<'a> {
     service: &'a Service,
-    /// Its name.
     pub name: &'a str,
     /// Its pin.
     pub content: &'a Content,

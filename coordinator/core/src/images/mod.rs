@@ -92,7 +92,6 @@ fn planned(state: &State, member: &Member, host: &HostId, rendering: &Rendering)
 /// An image that members of a service run, or are about to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Need {
-    /// The service.
     pub service: Name,
     /// The image name.
     pub image: String,

@@ -28,7 +28,7 @@ const RECONNECT: Millis = Millis::seconds(1);
 /// Time for the mesh to follow after a host's heartbeats have resumed. WireGuard repeats a handshake every 5 s.
 const MESH_GRACE: Millis = Millis::seconds(15);
 
-/// The same State, with every host that is down as if it had gone down at `at`, if that is later; absent = nothing is different.
+/// A copy of the state in which no host has been down since before `at`. `None` if nothing changes.
 #[must_use]
 pub fn down_since(state: &State, at: Timestamp) -> Option<State> {
     let earlier = |host: &Host| !host.is_up() && host.since < at;
@@ -39,9 +39,9 @@ pub fn down_since(state: &State, at: Timestamp) -> Option<State> {
     })
 }
 
-/// The same State for a leader whose leadership began `at`: for how long members have been as they are, the clocks of
-/// others said, and its own may be ahead of them. So that counts from then on. When they were started stays as it is: that
-/// is compared with other times of the log. Absent = nothing is different.
+/// A copy of the state in which the members' durations count from `at`, the start of this leader's term, because its clock
+/// may be ahead of its predecessors'. Start times are kept, because they are compared with other log times. `None` if
+/// nothing changes.
 #[must_use]
 pub fn seen_since(state: &State, at: Timestamp) -> Option<State> {
     let earlier = |row: &Member| row.observed_at < at;
@@ -57,20 +57,20 @@ pub fn seen_since(state: &State, at: Timestamp) -> Option<State> {
     })
 }
 
-/// Longest time that an entry usually takes from the leader to everybody's State.
+/// The usual upper bound on the time until all coordinators have applied an entry.
 const ON_ITS_WAY: Millis = Millis::seconds(2);
 
-/// For how long hosts have been down, by the clock of one coordinator, whoever leads meanwhile.
+/// Measures how long hosts have been down on this coordinator's own clock, across leader changes.
 ///
-/// The log's time does not tell: it jumps ahead with each leader whose clock is ahead of the last one's.
+/// Log time cannot measure this: it jumps whenever a new leader's clock is ahead of the previous one's.
 #[derive(Debug, Clone, Default)]
 pub struct Outages {
-    /// Since when a host is down by the log's time, and when that was first seen here.
+    /// For each host that is down: since when in log time, and when this coordinator first saw that.
     hosts: BTreeMap<HostId, (Timestamp, Millis)>,
 }
 
 impl Outages {
-    /// To be told of the State after every entry. `clock` counts from any fixed point, and never jumps.
+    /// Must be called after every applied entry. `clock` is monotonic, with any origin.
     pub fn follow(&mut self, state: &State, clock: Millis) {
         let down = state.hosts.iter().filter(|(_, host)| !host.is_up());
         let known = |id: &HostId, host: &Host| self.hosts.get(id).filter(|(since, _)| *since == host.since);
@@ -80,8 +80,8 @@ impl Outages {
         self.hosts = down.map(seen).collect();
     }
 
-    /// The same State for this coordinator while it leads: hosts that were down when its leadership `began`, by the log's
-    /// time and by its own clock, have been so for no longer than it saw. Absent = nothing is different.
+    /// A copy of the state in which outages that predate this leader's term are no longer than it has observed. `began` is
+    /// the term's start, in log time and on the monotonic clock. `None` if nothing changes.
     #[must_use]
     pub fn corrected(&self, state: &State, began: (Timestamp, Millis)) -> Option<State> {
         let (at, clock) = began;
@@ -98,7 +98,7 @@ impl Outages {
             .collect();
         let last = later.values().max()?;
         let mut corrected = state.clone();
-        // To a coordinator that was started since, hosts that went one after the other seem to have gone together.
+        // To a restarted coordinator, separate failures look simultaneous. That must not trigger the mass-failure hold.
         if brake(state).is_none() {
             corrected.brake_released = corrected.brake_released.max(Some(*last));
         }
@@ -116,9 +116,9 @@ struct Heard {
     last: Timestamp,
     /// When its heartbeats last resumed.
     since: Timestamp,
-    /// The agent's run; absent = not heard under this leader.
+    /// The agent's boot ID; `None` until this leader has heard from it.
     boot: Option<BootId>,
-    /// Its session is open.
+    /// Whether the agent's session is open.
     connected: bool,
     /// The session ended while heartbeats were still arriving, so the agent was stopped rather than blocked.
     has_exited: bool,
@@ -133,7 +133,7 @@ enum Testimony {
     Incomplete,
 }
 
-/// What the leader has heard. Made new with each term.
+/// The heartbeats that the leader has received. Each term starts with a new tracker.
 #[derive(Debug, Clone)]
 pub struct Tracker {
     hosts: BTreeMap<HostId, Heard>,
@@ -166,7 +166,7 @@ impl Tracker {
         }
     }
 
-    /// A beat, or the beginning of a session.
+    /// Records a heartbeat, or the start of a session.
     pub fn beat(&mut self, host: &HostId, boot: &BootId, now: Timestamp) {
         let is_continuous = |heard: &&Heard| {
             heard.boot.as_ref() == Some(boot) && now.since(heard.last) < Detection::Lan.down_after()
@@ -186,14 +186,14 @@ impl Tracker {
         self.vitals.insert(from.clone(), (now, vitals));
     }
 
-    /// A session ended. Ignored if the host has begun another one with another boot since.
+    /// Records the end of a session, unless the host has since connected with another boot ID.
     pub fn closed(&mut self, host: &HostId, boot: &BootId) {
         if let Some(heard) = self.hosts.get_mut(host).filter(|heard| heard.boot.as_ref() == Some(boot)) {
             heard.connected = false;
         }
     }
 
-    /// Sessions that are gone: only hosts for which `open` holds are connected.
+    /// Marks every host as disconnected for which `open` is false.
     pub fn close_all_but(&mut self, open: impl Fn(&HostId) -> bool) {
         for (host, heard) in &mut self.hosts {
             heard.connected = heard.connected && open(host);
@@ -422,7 +422,7 @@ impl Tracker {
         (!suspects.is_empty()).then(|| State { suspects, ..state.clone() })
     }
 
-    /// What operators are shown.
+    /// The host's liveness as it is shown to operators.
     #[must_use]
     pub fn shown(&self, state: &State, host: &HostId, now: Timestamp) -> view::Liveness {
         if !state.hosts.get(host).is_some_and(|row| row.is_up()) {

@@ -13,8 +13,8 @@ use crate::model::observed::Observed;
 use crate::state::command::{Command, CommandKind, Observation};
 use crate::state::{Host, Member, Phase, State};
 
-/// Members that an inventory names; the others are named once these are gone. A host that was taken over may invent any number of
-/// them, and every change of the list goes into the log.
+/// The most members that an inventory lists; others appear once these are gone. A compromised host could report any number,
+/// and every change of the list is a log entry.
 const FOUND_MAX: usize = 50;
 
 /// What a report changes; empty = nothing. Nothing is said for a host that is unknown, down, or in another boot. Of an
@@ -37,11 +37,11 @@ pub fn from_report(state: &State, id: &HostId, report: &Report) -> Vec<Command> 
     commands
 }
 
-/// After a recovery: what is there by the word of an agent that acts on a plan of this incarnation.
+/// Records what runs on a host after a recovery, once its agent has a plan of the current incarnation.
 fn inventory(state: &State, id: &HostId, host: &Host, report: &Report) -> Option<Command> {
     let known = host.inventory.as_ref()?;
     let incarnation = state.platform.as_ref()?.incarnation;
-    // Its agent has not looked yet, or is making it: what is there shows in the next report.
+    // The agent has not inspected the container yet, or is creating it. Wait for the next report.
     let unsure =
         |status: &MemberStatus| status.state == ContainerState::Unknown && status.container_hash.is_empty();
     if report.generation.incarnation != incarnation
@@ -51,8 +51,8 @@ fn inventory(state: &State, id: &HostId, host: &Host, report: &Report) -> Option
         return None;
     }
     let row = |status: &MemberStatus| state.members.get(&status.member).filter(|m| m.host == *id);
-    // Made anew as it is known here, it would be stopped without any order or guard, and an earlier program may not read its
-    // data. One that crashed, or whose host was started again, is no other for that.
+    // A container that differs from the recovered rendering must not be re-created: it would stop without ordering or a
+    // guard, and an older version may not read its data. This also holds after a crash or a reboot.
     let as_known = |status: &MemberStatus, row: &Member| {
         let runs = matches!(status.state, ContainerState::Running { .. });
         let left = status.container_hash.is_empty() || (!runs && !row.started);
@@ -130,17 +130,17 @@ fn is_unreachable_gateway(state: &State, row: &Member, report: &Report) -> bool 
         && state.services.get(&row.slot.service).is_some_and(|service| is_gateway(&service.spec))
 }
 
-/// The same as before, but now from an agent that knows what is asked of the member.
+/// Whether this is the first report under the plan with the member's latest orders. It counts even if nothing changed.
 fn confirms(state: &State, row: &Member, generation: Generation) -> bool {
     let incarnation = state.platform.as_ref().map_or(0, |platform| platform.incarnation);
     let knows = |told: u64| generation >= Generation { incarnation, counter: told } && row.seen_under < told;
     row.told.is_some_and(knows)
 }
 
-/// What the member's kind makes of its status.
+/// The member's status as its kind interprets it.
 ///
-/// An engine that does not answer says nothing about its containers: what ran before counts as running, and the
-/// probes, which do not need the engine, still tell.
+/// While Docker does not respond, a container that was running counts as running, and its probes, which do not need Docker,
+/// decide the rest.
 fn interpret(state: &State, row: &Member, status: &MemberStatus, engine: bool) -> Option<Observed> {
     let service = state.services.get(&row.slot.service)?;
     let revision = row.rendering.as_ref().map_or(service.revision, |r| r.revision);
@@ -160,13 +160,13 @@ fn interpret(state: &State, row: &Member, status: &MemberStatus, engine: bool) -
     Some(kind.carry_over(last, kind.interpret(spec, &status)))
 }
 
-/// Retiring members of which the host's own agent, acting on a plan without them, lists nothing any more.
+/// The retiring members that the agent no longer reports, under a plan that omits them.
 fn gone(state: &State, id: &HostId, report: &Report) -> Vec<MemberId> {
     if !report.engine.answering {
         return Vec::new();
     }
     let left = |member: MemberId| report.members.iter().any(|status| status.member == member);
-    // Plans of another incarnation were counted by another control plane.
+    // Plan counters are comparable only within an incarnation.
     let incarnation = state.platform.as_ref().map_or(0, |platform| platform.incarnation);
     let dropped = state.members_on(id).filter(|(member, row)| match row.phase {
         Phase::Retiring { dropped_at: Some(counter), .. } => {

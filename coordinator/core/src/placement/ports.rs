@@ -16,7 +16,7 @@ use crate::state::State;
 
 const OTHER_PORT: &str = "publish on another port";
 
-/// Ports that a file gives away twice, told at the second place; the first one is named with its line.
+/// Host ports that a spec uses twice. Each is reported at its second use, with the line of the first.
 #[must_use]
 pub fn clashes(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     let mesh = HostPort { port: spec.mesh.port, protocol: Protocol::Udp };
@@ -45,7 +45,7 @@ pub fn clashes(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     found
 }
 
-/// Ports that a coordinator listens on, of services that may come to its host.
+/// Published ports that conflict with a coordinator on a host where the service may be placed.
 pub fn of_coordinators(
     state: &State,
     spec: &PlatformSpec,
@@ -83,13 +83,13 @@ fn published(name: &Name, service: &ServiceSpec) -> Vec<HostPort> {
     if database.is_some() { publish::host_ports(database) } else { kind.layout(name, service).host_ports }
 }
 
-/// Two services that name no common host never share one.
+/// Whether `place.hosts` allows two services to share a host.
 fn may_meet(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let (one, other) = (&one.place.hosts, &other.place.hosts);
     one.is_empty() || other.is_empty() || one.iter().any(|host| other.contains(host))
 }
 
-/// A field in words, with its line if it is written.
+/// Names a field for a message, with its line if the file sets it.
 fn place(places: &Places, path: &str) -> String {
     match places.line_of(path) {
         Some(line) => format!("`{path}` on line {line}"),
@@ -97,7 +97,7 @@ fn place(places: &Places, path: &str) -> String {
     }
 }
 
-/// Where a service publishes this port of the host.
+/// The path of the setting that publishes this host port.
 fn publisher(name: &Name, service: &ServiceSpec, port: HostPort) -> String {
     if service.settings.contains_key(publish::KEY) {
         return format!("services.{name}.publish.port");

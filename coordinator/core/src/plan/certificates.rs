@@ -1,4 +1,4 @@
-//! Which certificates services show to their clients: for what names, and when a new one is due. Makes none.
+//! Decides which names the services' TLS certificates need, and when one is due. The coordinator issues them.
 
 pub mod gateway;
 
@@ -13,20 +13,20 @@ use crate::kind::tls::{self, Tls};
 use crate::kind::{Peer, rotate};
 use crate::state::{CertificateNote, OperationKind, SecretRow, Service, State};
 
-/// A certificate to be made, with a new key.
+/// A certificate to issue, with a new key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateNeed {
-    /// Under which name it is stored.
+    /// The name of the secret that stores it.
     pub secret: String,
-    /// Whom it names first.
+    /// The service that it identifies.
     pub service: Name,
     /// Names and addresses that clients may use.
     pub names: BTreeSet<String>,
-    /// The version that it replaces; 0 = there is none.
+    /// The secret version that it replaces, or 0 for the first.
     pub replaces: u64,
 }
 
-/// Certificates that are missing, name other members than there are, or are to be renewed.
+/// The certificates that are missing, have outdated names, or are due for renewal.
 #[must_use]
 pub fn needed_certificates(state: &State, now: Timestamp) -> Vec<CertificateNeed> {
     let wanted = state.services.iter().filter(|(_, service)| service.removing.is_none());
@@ -44,7 +44,7 @@ pub fn is_certificate(state: &State, secret: &str) -> bool {
     state.services.iter().any(of)
 }
 
-/// Services whose certificate the CA that signs now did not sign.
+/// The services whose certificates were not signed by the current CA.
 #[must_use]
 pub fn of_another_ca(state: &State) -> Vec<Name> {
     let wanted =
@@ -53,7 +53,7 @@ pub fn of_another_ca(state: &State) -> Vec<Name> {
         let row = state.secrets.get(&tls::secret(name));
         row.and_then(|row| row.certificate.as_ref()).is_some_and(|note| !is_present(state, note))
     };
-    // Without members nobody shows it, and nobody makes another one.
+    // The certificate of a service without members is neither used nor renewed.
     let shown = |name: &Name| !state.members_of(name).is_empty();
     let has_old = |name: &&Name| {
         let signed = gateway::platform_signed(state, name);
@@ -89,7 +89,8 @@ fn needed(state: &State, name: &Name, service: &Service, now: Timestamp) -> Opti
         let note = row.certificate.as_ref();
         note.is_some_and(|note| note.names == names && note.renew > now && is_present(state, note))
     };
-    // A wish that was given up leaves a next one behind. It holds nothing up, and may be too old for the wish after it.
+    // A cancelled rotation leaves its pending certificate behind. That blocks nothing, but may be outdated by the next
+    // rotation.
     let next = next_secret(&secret);
     let left = state.secrets.get(&next);
     if is_asked_for(state, &secret, row.version) && !left.is_some_and(is_good) {
@@ -98,7 +99,7 @@ fn needed(state: &State, name: &Name, service: &Service, now: Timestamp) -> Opti
     if is_good(row) { None } else { need(secret, row.version) }
 }
 
-/// An operator wants another one than this version, and has not got it yet.
+/// Whether a running rotation is to replace this version of the secret.
 fn is_asked_for(state: &State, secret: &str, version: u64) -> bool {
     let running = state.operations.values().filter(|operation| operation.outcome.is_none());
     let mut asked = running.filter_map(|operation| match &operation.kind {
@@ -110,7 +111,7 @@ fn is_asked_for(state: &State, secret: &str, version: u64) -> bool {
     asked.any(|had| *had == version.to_string())
 }
 
-/// Members and proxies by name and address. Nobody else's: an address may belong to another service later.
+/// The names and addresses for a service's certificate. Only current ones are included, because addresses are reused.
 fn names(state: &State, service: &Name, peers: &[Peer]) -> BTreeSet<String> {
     let mut names = BTreeSet::from([service.to_string()]);
     // A coordinator of 0.1 would replace a certificate that has this name.

@@ -29,8 +29,8 @@ const NETWORKS_FILE: &str = "/muster/.networks";
 /// Spec, members and children's members of a service that another one connects to.
 type UsedInputs<'a> = (&'a ServiceSpec, &'a [Peer], &'a BTreeMap<Name, Vec<Peer>>);
 
-/// Everything that all members of a service are rendered from. A field that a kind reads and that is missing here would
-/// change without anybody being rendered again. Never reorder or rename: every member would be rendered again.
+/// The rendering inputs that a service's members share. It must include all that a kind reads, or a change would go
+/// unnoticed. Reordering or renaming fields changes the hash, and renders every member again.
 #[derive(Serialize)]
 struct Inputs<'a> {
     platform_id: &'a str,
@@ -43,7 +43,7 @@ struct Inputs<'a> {
     children: &'a BTreeMap<Name, Vec<Peer>>,
     owner: Option<(&'a Name, &'a ServiceSpec, &'a [Peer])>,
     uses: BTreeMap<&'a Name, UsedInputs<'a>>,
-    /// Of these, the services that are connected to over TLS.
+    /// The used services that are reached over TLS.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     secured: BTreeSet<&'a Name>,
     /// See [`crate::state::Pins::replaced`].
@@ -64,7 +64,7 @@ struct Inputs<'a> {
     file_revision: Option<NonZeroU32>,
 }
 
-/// A service at one revision of its spec, with everybody that its members are told of.
+/// One revision of a service, with the peers and related services that its members are rendered from.
 pub struct Source<'a> {
     state: &'a State,
     service: &'a Name,
@@ -235,7 +235,7 @@ impl Draft<'_> {
     #[must_use]
     pub fn inputs(&self) -> String {
         let inputs = (&self.source.hash, &self.me, self.joins_existing);
-        // One more field for everybody would have every member rendered again.
+        // Optional inputs are hashed only when set, so that other members keep their hashes.
         let hash = if self.newcomer { hash_of(&(inputs, "newcomer")) } else { hash_of(&inputs) };
         let hash = if self.assignment.is_none() { hash } else { hash_of(&(hash, &self.assignment)) };
         let hash = if self.sends_headers { hash_of(&(hash, PROBE_HEADERS_FEATURE)) } else { hash };

@@ -1,7 +1,7 @@
-//! What one host must have, computed from State. The counter of its generation comes from `PublishPlan`.
+//! Computes each host's plan from the state. `PublishPlan` assigns its generation counter.
 //!
-//! A plan is sent only when State holds the hash of exactly this content (see [`published`]): whichever coordinator
-//! leads, and whatever its version, one counter always stands for one content.
+//! A plan is sent only if the state holds the hash of exactly its content (see [`published`]). So a counter always
+//! identifies one content, whichever coordinator and version is the leader.
 
 pub mod backup;
 pub mod certificates;
@@ -39,13 +39,13 @@ use crate::kind::CA_SECRET;
 use crate::state::secret_is_of;
 use crate::state::{Blocks, Member, Phase, SecretRow, State};
 
-/// The plan of a host as it may be sent now; absent while the present content is not published yet.
+/// The plan to send to a host. `None` until its current content is published.
 #[must_use]
 pub fn published(state: &State, host: &HostId) -> Option<HostPlan> {
     Plans::of(state).published(host)
 }
 
-/// The plans of all hosts at one State, with what they share.
+/// Computes the plans of all hosts for one state, sharing the common parts.
 pub struct Plans<'a> {
     state: &'a State,
     peers: Others<'a, MeshPeer>,
@@ -53,14 +53,14 @@ pub struct Plans<'a> {
     blocks: BTreeMap<&'a Name, Others<'a, Ipv4Net>>,
     shut_out: Vec<&'a Member>,
     fenced: Vec<&'a Member>,
-    /// Of the versions of secrets that were changed: a plan names secrets, but not their values.
+    /// A hash of the changed secrets' versions, because a plan has only the names of secrets.
     secrets: u64,
     links: AllLinks<'a>,
     copies: copies::AllCopies<'a>,
 }
 
 impl<'a> Plans<'a> {
-    /// Takes time in proportion to the platform: whoever asks about many hosts keeps it.
+    /// Takes time linear in the platform's size, so reuse the result for several hosts.
     #[must_use]
     pub fn of(state: &'a State) -> Self {
         let owned = |blocks: &'a Blocks| Others::new(blocks.iter().map(|(net, block)| (&block.host, *net)));
@@ -181,12 +181,12 @@ type Line<'a> = (MemberId, &'a Slot, Revision, String, &'a [Attachment], bool, u
 struct Outline<'a> {
     platform: &'a str,
     additive_only: bool,
-    /// Without other hosts and their blocks: `peers` and `remote` are their marks.
+    /// Omits other hosts and their blocks, whose hashes are `peers` and `remote`.
     network: HostNetwork,
     peers: Option<u64>,
     remote: Vec<u64>,
     members: Vec<Line<'a>>,
-    /// Members that are stopped without asking their guard.
+    /// Members that are stopped without checking their guard.
     unguarded: Vec<MemberId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     probes: Vec<(MemberId, muster_model::plan::ProbeSpec)>,
@@ -237,7 +237,7 @@ fn has_outdated_setup(state: &State, member: &Member) -> bool {
     })
 }
 
-/// Of the whole platform: a plan that is sent once more for another host's secret changes nothing.
+/// The versions of changed secrets across the platform. Resending a plan for another host's secret is harmless.
 fn changed_secrets(state: &State) -> BTreeMap<&str, u64> {
     let changed = |name: &str, row: &SecretRow| {
         row.version > 1 || name.contains('@') || name.starts_with(muster_model::spec::DECLARED_SECRET_PREFIX)
@@ -247,7 +247,7 @@ fn changed_secrets(state: &State) -> BTreeMap<&str, u64> {
     rows.map(|(name, row)| (name.as_str(), row.version)).chain(ca).collect()
 }
 
-/// Members on their way out whose data an operator said to delete, or which had only a drill's ledger.
+/// The retiring members whose data is to be deleted: at an operator's request, or because their volumes are disposable.
 fn discarded(state: &State, host: &HostId) -> Vec<MemberId> {
     let is_disposable = |member: &Member| {
         let service = state.services.get(&member.slot.service);
@@ -264,8 +264,8 @@ fn runs(state: &State, member: &Member) -> bool {
         && !is_sealing(state, member)
 }
 
-/// Its guard, if it has one, is asked before it is stopped. What a procedure stops, or an operator accepts to be stopped, is
-/// stopped whatever it takes away, and so is a fenced primary.
+/// Whether the member's guard, if any, is checked before a stop. It is skipped for stops by a procedure, for outages that an
+/// operator accepted, and for a fenced primary.
 fn is_guarded(state: &State, id: MemberId, member: &Member) -> bool {
     let accepted = state.hosts.get(&member.host).is_some_and(|host| host.resting && host.outage_accepted);
     let guarded = member.started && !member.unguarded && !accepted && !fences::is_held(state, id, member);
@@ -300,7 +300,7 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
     })
 }
 
-/// Every host that has told its key.
+/// The mesh peers: all hosts that have reported a public key.
 fn peers(state: &State) -> impl Iterator<Item = (&HostId, MeshPeer)> {
     state.hosts.iter().filter(|(_, row)| !row.facts.mesh_key.is_empty()).filter_map(|(id, row)| {
         let peer = MeshPeer {
@@ -347,7 +347,7 @@ fn networks(state: &State, host: &HostId) -> Vec<NetworkPlan> {
     plans.collect()
 }
 
-/// Names of the secrets that a plan's members need: what the host may be given, and nothing else.
+/// The secrets that a plan refers to. Its host may receive no others.
 #[must_use]
 pub fn secret_names(plan: &HostPlan) -> BTreeSet<String> {
     let members = plan.members.iter();
@@ -366,7 +366,7 @@ pub fn secret_names(plan: &HostPlan) -> BTreeSet<String> {
     names
 }
 
-/// Whether a member, as it is or as it is to become, needs a secret of this service: without it, no plan of its host could be sent.
+/// Whether any current or pending rendering needs a secret of this service, without which its host's plan cannot be sent.
 /// Links do not count, because they name only secrets that exist.
 #[must_use]
 pub fn needs_secret_of(state: &State, service: &Name) -> bool {

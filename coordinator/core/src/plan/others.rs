@@ -6,16 +6,16 @@ use muster_model::ids::HostId;
 use muster_model::plan::mark_of;
 use serde::Serialize;
 
-/// Hashed row by row and once for all plans: hashed with each of them, it would take the square of the hosts.
+/// Rows are hashed once for all plans. Hashing the list for each plan would be quadratic in the number of hosts.
 pub struct Others<'a, T> {
     rows: Vec<(&'a HostId, T)>,
-    /// The marks of each host's rows, and of all, joined by exclusive or.
+    /// The XOR of the hashes of each host's rows. `all` covers every row.
     by_host: BTreeMap<&'a HostId, u64>,
     all: u64,
 }
 
 impl<'a, T: Serialize + Clone> Others<'a, T> {
-    /// Rows with the host that each is of. They differ and are sorted: a mark tells neither pairs nor order.
+    /// Takes rows with their hosts. They must be distinct and sorted, because XOR ignores order and cancels duplicates.
     pub fn new(rows: impl Iterator<Item = (&'a HostId, T)>) -> Self {
         let mut others = Self { rows: rows.collect(), by_host: BTreeMap::new(), all: 0 };
         for (host, row) in &others.rows {
@@ -26,12 +26,12 @@ impl<'a, T: Serialize + Clone> Others<'a, T> {
         others
     }
 
-    /// The rows that a host is told.
+    /// The rows of all other hosts.
     pub fn told(&self, host: &HostId) -> Vec<T> {
         self.rows.iter().filter(|(of, _)| *of != host).map(|(_, row)| row.clone()).collect()
     }
 
-    /// Changes when those do.
+    /// A hash of the rows of all other hosts.
     pub fn mark(&self, host: &HostId) -> u64 {
         self.all ^ self.by_host.get(host).copied().unwrap_or_default()
     }

@@ -10,7 +10,7 @@ use muster_model::network::{AllowList, Audience, PortRule};
 use crate::facts::restore;
 use crate::state::{Member, State};
 
-/// The rules of the members of one host. What no rule names is reachable by nobody.
+/// The firewall rules for one host's members. Traffic that no rule allows is denied.
 #[must_use]
 pub fn rules(state: &State, members: &[(MemberId, &Member)]) -> Vec<PortRule> {
     let mut rules = Vec::new();
@@ -61,7 +61,7 @@ fn sources(state: &State, member: &Member, network: &Name, audience: Audience) -
 
 /// Addresses of the service's members, its owner's and siblings', and of the agents of their hosts.
 ///
-/// Members being retired keep theirs: their containers may still have to say goodbye to their peers.
+/// Retiring members are included, because they may need to reach their peers during shutdown.
 fn family_addresses(state: &State, service: &Name, network: &Name) -> Vec<Ipv4Net> {
     let mut found: BTreeSet<Ipv4Addr> = BTreeSet::new();
     for (_, member) in state.family(service).flat_map(|(name, _)| state.members.of(name)) {

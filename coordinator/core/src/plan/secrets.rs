@@ -13,7 +13,7 @@ use crate::kind::tls::{self, Tls};
 use crate::model::procedure::Procedure;
 use crate::state::{OperationKind, Rendering, SecretRow, Service, State};
 
-/// Secrets of the services, or of one, by name; values that come next or went before are not shown.
+/// Lists the secrets of all services, or of one. The next and previous values of a rotation are omitted.
 #[must_use]
 pub fn list(state: &State, only: Option<&Name>) -> Vec<SecretView> {
     let services = state.services.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
@@ -100,8 +100,8 @@ fn of_service(state: &State, name: &Name, service: &Service) -> Vec<SecretView> 
     rows(state, name, service).map(view).collect()
 }
 
-/// What other secrets were for, a user who left the file say, nobody takes any more: they are kept in case that it comes back, and
-/// neither shown nor changed.
+/// The secrets that a service uses now. Others, such as a removed user's password, are kept in case they are needed again,
+/// but are neither listed nor rotated.
 fn rows<'a>(
     state: &'a State,
     name: &Name,
@@ -123,8 +123,8 @@ fn rotation(service: &Service, secret: &str) -> Result<Rotation, String> {
         .map_err(|why| why.to_string())
 }
 
-/// The operation that gives a service new passwords: the one of a user, or of the platform, that `which` names; if it is
-/// empty, every one that stops nothing.
+/// The operation that rotates the secret that `which` names or, if it is empty, all of the service's secrets that can be
+/// rotated without downtime.
 ///
 /// # Errors
 /// Why there is nothing to change, or why it cannot be changed.

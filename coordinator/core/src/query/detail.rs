@@ -13,7 +13,7 @@ use crate::kind::{Child, ServiceFacts};
 use crate::reconcile::kept_image;
 use crate::state::{Operation, OperationKind, Outcome, Service, State};
 
-/// The lines of a service; none for one that operators did not write.
+/// The detail lines of a service's status. Empty for a child service.
 #[must_use]
 pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
     let Some(row) = state.services.get(name).filter(|row| row.parent.is_none()) else { return Vec::new() };
@@ -42,7 +42,7 @@ pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
     lines
 }
 
-/// That a part did not go back with its owner's spec.
+/// Reports a child service that kept its newer image when its owner was rolled back.
 fn keeps(name: &Name, part: &Service, written: &[Child]) -> Option<String> {
     let role = &part.parent.as_ref()?.role;
     let child = written.iter().find(|child| child.role == *role)?;
@@ -68,7 +68,7 @@ fn versions(facts: &ServiceFacts<'_>) -> Option<String> {
     }
 }
 
-/// When the leading role moved last, as far as the history goes back.
+/// Reports the last change of primary, if it is still in the event history.
 fn moved(state: &State, name: &Name, now: Timestamp) -> Option<String> {
     let prefix = format!("{name}/");
     let last = state
@@ -79,7 +79,7 @@ fn moved(state: &State, name: &Name, now: Timestamp) -> Option<String> {
     Some(format!("{} has been the primary for {}", last.about, now.since(last.at)))
 }
 
-/// An update that went back by itself and after which nothing was changed.
+/// Reports an automatic rollback, unless the service has changed since.
 fn undone(state: &State, name: &Name, now: Timestamp) -> Option<String> {
     let mut of_family = state.operations.values().filter(|op| state.root(&op.service) == name);
     let by_itself = |op: &Operation| op.outcome.is_some_and(|(_, outcome)| outcome == Outcome::RolledBack);

@@ -24,10 +24,10 @@ use crate::reconcile::{self, Reconciler};
 use crate::state::command::{Command, CommandKind, LogMeta};
 use crate::state::{Liveness, Member, State};
 
-/// Rounds after which the trial stops; each fills or renders what the one before made possible.
+/// The limit on the reconciler rounds of a dry run.
 const ROUNDS_MAX: usize = 20;
 
-/// Judges a spec that has been validated; `places` says where its fields stand in the file.
+/// Plans a validated spec. `places` has the positions of its fields in the file.
 #[must_use]
 pub fn plan(
     state: &State,
@@ -116,7 +116,7 @@ fn unused_images(spec: &PlatformSpec, places: &Places) -> impl Iterator<Item = S
     })
 }
 
-/// What clients see of a change that does not look it.
+/// Warnings about side effects that the changes have for clients.
 fn costs(state: &State, spec: &PlatformSpec) -> Vec<String> {
     let known = spec.services.iter().filter_map(|(name, written)| {
         let row = state.services.get(name)?;
@@ -127,8 +127,7 @@ fn costs(state: &State, spec: &PlatformSpec) -> Vec<String> {
     known.flatten().collect()
 }
 
-/// Users whom the file no longer names, the one of a service that named none among them; and those whose connection strings lead
-/// elsewhere now.
+/// Warns of users that lose access, including the default user, and of users whose connection strings change database.
 fn logins(kind: &dyn Kind, name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> Vec<String> {
     let kept = kind.secrets(name, written);
     let line = |need: SecretNeed| {
@@ -166,12 +165,12 @@ pub(crate) fn trial(state: &State, spec: &Arc<PlatformSpec>, now: Timestamp) -> 
     crate::facts::growth::skip_in_dry_run(&mut copy);
     settle(&mut copy, now);
     drop_surplus(&mut copy);
-    // What those kept away.
+    // Place what the surplus members blocked.
     settle(&mut copy, now);
     copy
 }
 
-/// Members whose slots their services no longer have are about to leave: nothing may count on them.
+/// Removes surplus members, so that placement and survivability do not count them.
 fn drop_surplus(copy: &mut State) {
     let slots = |name: &Name| Some((name.clone(), placed_layout(copy, name)?.indexes()));
     let wanted: BTreeMap<Name, Vec<u32>> = copy.services.keys().filter_map(slots).collect();
@@ -239,7 +238,7 @@ fn changes(state: &State, after: &State, spec: &PlatformSpec) -> Vec<ChangeView>
     }
     let networks: BTreeSet<&Name> = old.networks.keys().chain(spec.networks.keys()).collect();
     for name in networks {
-        // A default network that is written as it is anyway is no other one.
+        // Writing out a default network unchanged is not a change.
         let (before, now) = (old.network(name), spec.network(name));
         let Some(mark) = mark_of(before.as_ref(), now.as_ref()) else { continue };
         let (from, to) = (before.as_ref().and_then(text), now.as_ref().and_then(text));
@@ -411,7 +410,7 @@ fn placement(
         let filled = after.members_of(name);
         let empty = layout.indexes().into_iter().find(|slot| !filled.contains_key(slot));
         let Some(Err(why)) = empty.map(|slot| choose(after, name, &layout, slot)) else {
-            // There is a host for it; its kind lets members in one after the other.
+            // A host is available, but the kind adds members one at a time.
             let rest = wanted - placed(after);
             let when = match brake(after) {
                 Some(why) => format!("not now: {why}"),
@@ -443,7 +442,7 @@ fn placement(
     }
 }
 
-/// Members stay where they are: their own hosts must have what they are to have more of.
+/// Refuses increased requirements that a member's current host cannot meet, because an apply does not move members.
 fn outgrown(state: &State, after: &State, places: &Places, view: &mut PlanView) {
     for (name, row) in &after.services {
         let before = state.services.get(name).and_then(|row| layout_of(name, row));
@@ -467,8 +466,8 @@ fn with_all_hosts(after: &State, now: Timestamp) -> State {
     hopeful
 }
 
-/// Whether places are such as `survive` demands. What fails at the moment is not the file's fault: in an outage, and while members
-/// are changed one by one, files must be taken. Neither is a service that the file leaves as it is.
+/// Checks the placement against `survive`. Current failures are ignored, so that a spec can be applied during an outage or a
+/// rolling update. An unchanged service gets a warning instead of a refusal.
 fn demands(
     state: &State,
     mut hopeful: State,
@@ -489,7 +488,7 @@ fn demands(
     }
 }
 
-/// Members stay where they are: `place` decides about new ones only.
+/// Warns of members on hosts that `place` excludes. It applies only to new members.
 fn excluded(after: &State, spec: &PlatformSpec, view: &mut PlanView) {
     for name in spec.services.keys() {
         for (service, row) in after.family(name).filter(|(_, row)| !policy_of(row).auxiliary) {
@@ -509,7 +508,7 @@ fn excluded(after: &State, spec: &PlatformSpec, view: &mut PlanView) {
     }
 }
 
-/// What a verb changed since the last file was applied, and what this file takes back.
+/// Warns of settings that a command has changed since the last apply, and that this file reverts.
 fn taken_back(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
     let Some(platform) = &state.platform else { return };
     let Some(file) = super::spec_file::parse_applied(&platform.yaml, &platform.spec) else { return };
@@ -536,13 +535,13 @@ fn taken_back(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
     }
 }
 
-/// High availability on paper only is always said.
+/// Warns of members with data that share a host, and so are not redundant.
 fn paper_only(after: &State, spec: &PlatformSpec, view: &mut PlanView) {
     for name in spec.services.keys() {
         for (member, service) in after.family(name) {
             let hosts: Vec<_> = after.members_of(member).into_values().map(|(_, m)| m.host.clone()).collect();
             let distinct: BTreeSet<_> = hosts.iter().collect();
-            // What a kind keeps apart itself may share hosts otherwise.
+            // With explicit anti-affinity groups, members of different groups may share a host.
             let alike = |layout: crate::kind::Layout| layout.has_data && layout.apart.is_empty();
             let has_data = layout_of(member, service).is_some_and(alike);
             if has_data && hosts.len() > 1 && distinct.len() < hosts.len() {

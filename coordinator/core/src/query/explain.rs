@@ -10,10 +10,10 @@ use crate::placement::scheduler;
 use crate::reconcile::{maintenance_waits, may_start, replace_refusal, rests, surplus_waits};
 use crate::state::{State, Step};
 
-/// Events that are shown.
+/// The number of events shown.
 const EVENTS: usize = 12;
 
-/// A service with its parts; absent if there is none of this name.
+/// Explains a service and its children. `None` if it does not exist.
 #[must_use]
 pub fn service(state: &State, name: &Name, now: Timestamp) -> Option<ExplainView> {
     state.services.get(name)?;
@@ -39,7 +39,7 @@ pub fn service(state: &State, name: &Name, now: Timestamp) -> Option<ExplainView
     })
 }
 
-/// One slot of a service; absent if it has none of this number.
+/// Explains one slot. `None` if it does not exist.
 #[must_use]
 pub fn slot(state: &State, slot: &Slot, now: Timestamp) -> Option<ExplainView> {
     let (service, facts) = (&slot.service, service_facts(state, &slot.service, now)?);
@@ -67,7 +67,7 @@ pub fn slot(state: &State, slot: &Slot, now: Timestamp) -> Option<ExplainView> {
     })
 }
 
-/// A host: what is on it, and whether that could leave it.
+/// Explains a host: its members, and whether they could be moved.
 #[must_use]
 pub fn host(state: &State, id: &HostId, now: Timestamp) -> Option<ExplainView> {
     let row = state.hosts.get(id)?;
@@ -96,7 +96,7 @@ pub fn host(state: &State, id: &HostId, now: Timestamp) -> Option<ExplainView> {
     Some(ExplainView { about: row.name.to_string(), sections, events, members, maintenance })
 }
 
-/// How far a host in maintenance is.
+/// The progress of a host that is entering maintenance.
 fn prepared(state: &State, id: &HostId, now: Timestamp) -> Vec<String> {
     let Some(row) = state.hosts.get(id) else { return Vec::new() };
     if !row.resting {
@@ -137,7 +137,7 @@ fn operation(state: &State, root: &Name) -> Vec<String> {
     lines
 }
 
-/// Each slot with every host: why it is there, or why it cannot be there.
+/// For each slot, the score of every host or the reason why it is excluded.
 fn placement(state: &State, name: &Name) -> Vec<String> {
     let Some(layout) = placed_layout(state, name) else { return Vec::new() };
     layout.indexes().into_iter().flat_map(|slot| place(state, name, &layout, slot)).collect()

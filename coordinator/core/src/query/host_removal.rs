@@ -6,10 +6,10 @@ use crate::facts::per_host::is_per_host;
 use crate::facts::{kind_of, layout_of, service_facts};
 use crate::state::{Member, Phase, State};
 
-/// Members that are named at most; the others are counted.
+/// The most members that a message lists. The rest are counted.
 const NAMED_MAX: usize = 8;
 
-/// What is left on the host, each with its remedy; absent = it may be removed.
+/// The members that block the host's removal, each with a hint. `None` if it can be removed.
 #[must_use]
 pub fn refusal(state: &State, id: &HostId) -> Option<String> {
     let host = state.hosts.get(id)?;
@@ -51,7 +51,7 @@ fn remedy(state: &State, member: &Member, up: bool) -> String {
     format!("{slot}: run `muster service replace {slot}{lost}` when another host has capacity for it")
 }
 
-/// Its kind never makes another one in its place.
+/// Whether this is the service's only member, and its kind refuses to replace it.
 fn is_only_copy(state: &State, member: &Member) -> bool {
     let name = &member.slot.service;
     let found = state.members_of(name).remove(&member.slot.index).map(|(id, _)| id);

@@ -24,7 +24,6 @@ const FOLLOWS_TAG: &str = "app";
 /// An image with the result of its lookup.
 #[derive(Debug, Clone)]
 pub struct Reviewed {
-    /// The image.
     pub need: Need,
     /// What its name stands for now.
     pub found: Result<Content, ImageProblem>,

@@ -53,7 +53,6 @@ pub fn discard(state: &State, id: &str) -> Result<CommandKind, Reason> {
 /// Where the files of one member's kept data are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Location {
-    /// The host.
     pub host: HostId,
     /// The member that left them.
     pub member: MemberId,

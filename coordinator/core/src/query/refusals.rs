@@ -16,10 +16,10 @@ use crate::placement::scheduler::{Exclusion, NoHost};
 use crate::state::format::FORMAT_4;
 use crate::state::{Member, SERVED_IMAGE, Service, State};
 
-/// The remedy for a service that no host has room for.
+/// The hint for a service that fits on no host.
 const MORE_HOSTS: &str = "add a host (`muster token host`), or use fewer members";
 
-/// What speaks against the spec whatever the hosts are like.
+/// The refusals that do not depend on placement.
 pub fn before(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     let Some(platform) = &state.platform else {
         let help = "create it with `muster-coordinator init` on the first host";
@@ -51,7 +51,7 @@ fn new_services<'a>(state: &State, spec: &'a PlatformSpec) -> impl Iterator<Item
     spec.services.keys().filter(|name| !state.services.contains_key(*name))
 }
 
-/// `drill-7` is the writer of drill 7, which is removed with its data.
+/// Refuses names such as `drill-7`. They are reserved for drill writers, which are deleted with their data.
 fn kept_for_drills(name: &Name, places: &Places) -> Option<Diagnostic> {
     let number = name.as_str().strip_prefix("drill-")?;
     (!number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())).then(|| {
@@ -60,7 +60,7 @@ fn kept_for_drills(name: &Name, places: &Places) -> Option<Diagnostic> {
     })
 }
 
-/// What services bring along counts, too: it would never be made, and they would wait for it.
+/// Enforces the limit on services. Children count, because an owner would wait forever for one that cannot be created.
 fn too_many(spec: &PlatformSpec, places: &Places) -> Option<Diagnostic> {
     let parts = |(name, service): (&Name, &ServiceSpec)| crate::kinds::children(name, service).len();
     let all = spec.services.len() + spec.services.iter().map(parts).sum::<usize>();
@@ -71,7 +71,7 @@ fn too_many(spec: &PlatformSpec, places: &Places) -> Option<Diagnostic> {
     })
 }
 
-/// A service that the file does not have any more.
+/// Refuses a file that omits an existing service.
 fn absent(spec: &PlatformSpec, places: &Places, name: &Name, service: &Service) -> Option<Diagnostic> {
     if service.parent.is_some() || service.internal.is_some() || service.removing.is_some() {
         return None;
@@ -92,7 +92,7 @@ fn absent(spec: &PlatformSpec, places: &Places, name: &Name, service: &Service) 
     Some(places.diagnostic("services", message, help))
 }
 
-/// A service of the file whose name is known already.
+/// Checks the changes to an existing service.
 fn present(
     state: &State,
     places: &Places,
@@ -155,7 +155,7 @@ fn networks_of(state: &State, name: &Name, written: &ServiceSpec) -> Option<(Str
     })
 }
 
-/// What its kind cannot change while there is data.
+/// A change that the kind refuses once the service has members.
 fn change_of(state: &State, name: &Name, service: &Service, written: &ServiceSpec) -> Option<Problem> {
     let kind = kind_of(service).filter(|_| !state.members_of(name).is_empty())?;
     let present = growth::as_judged(state, name, as_served(state, name, service, written), written);
@@ -163,19 +163,19 @@ fn change_of(state: &State, name: &Name, service: &Service, written: &ServiceSpe
         let of_data = || kind.data_refusal(&service_facts(state, name, state.at)?, written);
         return growth::refusal(state, name, written).or_else(of_data);
     };
-    // An image that never served, mistyped perhaps, left no files that another version could not read.
+    // An image that never served, such as a mistyped one, wrote no data that restricts the next version.
     let has_files = |of: &Name| state.members_of(of).values().any(|(_, member)| member.has_data);
     let binds = match problem.path.as_str() {
         "image" => has_files(name),
-        // Where the database has files, its etcd served.
+        // If the database has data, its etcd has served.
         "etcd_image" => state.family(name).any(|(part, _)| has_files(part)),
         _ => true,
     };
     binds.then_some(problem)
 }
 
-/// The present spec. An image that the file changes stands there as the one that served last: that one left the files, and not one
-/// that was tried after it and did not work.
+/// The current spec, in which each image that the file changes is replaced by the last one that served. That image wrote the
+/// data, unlike one that was tried later and failed.
 fn as_served(state: &State, name: &Name, service: &Service, written: &ServiceSpec) -> ServiceSpec {
     let mut present = (*service.spec).clone();
     for (part, row) in state.family(name) {
@@ -227,7 +227,8 @@ fn subnets(
     }
 }
 
-/// A service that cannot be placed whole: at the setting that keeps most hosts away from it, or at its number of members.
+/// Refuses a service that cannot be fully placed. Points at the setting that excludes the most hosts, or at the member
+/// count.
 pub fn no_host(
     after: &State,
     spec: &PlatformSpec,
@@ -236,7 +237,7 @@ pub fn no_host(
     message: String,
     why: &NoHost,
 ) -> Vec<Diagnostic> {
-    // Parts are placed as their owner's settings say.
+    // Child services are placed by their owner's settings.
     let owner = after.services.get(service).and_then(|row| row.parent.as_ref()).map_or(service, |p| &p.owner);
     let Some(written) = spec.services.get(owner) else { return Vec::new() };
     let field = match why.field() {
@@ -270,9 +271,9 @@ pub fn no_host(
     found
 }
 
-/// A member that stays on its host, which has no room for what the file asks for now: at the setting that asks too much.
+/// Refuses a change after which a member no longer fits on its host. Points at the responsible setting.
 pub fn outgrown(after: &State, places: &Places, member: &Member, unfit: &Exclusion) -> Option<Diagnostic> {
-    // A host that has not told its size yet is not the file's fault.
+    // Do not refuse the file because a host has not reported its capacity yet.
     let field = unfit.field()?;
     let (slot, host) = (&member.slot, after.host_name(&member.host));
     let message = format!("{slot} stays on its host and would no longer fit there: {host} {unfit}");
@@ -285,7 +286,7 @@ pub fn outgrown(after: &State, places: &Places, member: &Member, unfit: &Exclusi
     Some(places.diagnostic(&path, message, help))
 }
 
-/// The network that kept hosts away has members that run, of whatever service.
+/// Whether any started member uses a network that excluded hosts.
 fn has_neighbours(after: &State, service: &Name, why: &NoHost) -> bool {
     let layout = after.services.get(service).and_then(|row| layout_of(service, row));
     let full = |network: &Name| why.refused.keys().any(|why| why.network() == Some(network));
@@ -307,7 +308,7 @@ fn count_field(spec: &ServiceSpec) -> &'static str {
     }
 }
 
-/// Names under `place.hosts` that no host has.
+/// Reports unknown hosts in `place.hosts`.
 pub fn strangers(state: &State, name: &Name, spec: &ServiceSpec, places: &Places) -> Vec<Diagnostic> {
     let known: Vec<&str> = state.hosts.values().map(|host| host.name.as_str()).collect();
     let unknown = spec.place.hosts.iter().enumerate().filter(|(_, host)| !known.contains(&host.as_str()));
@@ -322,7 +323,7 @@ pub fn strangers(state: &State, name: &Name, spec: &ServiceSpec, places: &Places
     unknown.map(tell).collect()
 }
 
-/// `survive:` is a demand, not a wish: one for each host or zone whose loss would stop the service.
+/// Enforces `survive`, with one diagnostic for each host or zone whose loss would stop the service.
 pub fn demands(
     after: &State,
     name: &Name,

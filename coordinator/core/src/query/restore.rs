@@ -80,7 +80,6 @@ pub struct Request {
 pub struct Accepted {
     /// The service that gets the data.
     pub service: Name,
-    /// The operation.
     pub kind: OperationKind,
     /// The spec that the platform is going to have, if it changes. The caller validates it like a file.
     pub spec: Option<PlatformSpec>,

@@ -1,4 +1,4 @@
-//! The JSON schema of the spec file, for editors: made of the types and readers that judge it. Judges nothing itself.
+//! The JSON schema of the spec file, for editors. It is derived from the types and readers that validate a spec.
 
 use crate::kind::Configurable;
 use muster_model::ids::Name;
@@ -12,8 +12,8 @@ use crate::kinds;
 use crate::kinds::catalog::library::built_in;
 use crate::model::program;
 
-/// The schema (draft 7). It allows every file that is accepted, and some that are not: what only the whole file or the
-/// platform can tell is left to `muster plan`.
+/// The schema (draft 7). It accepts every valid file. Checks that need the whole file or the platform's state are left to
+/// `muster plan`.
 #[must_use]
 pub fn of_spec() -> Value {
     let mut schema = schema_of::<PlatformSpec>();
@@ -63,7 +63,7 @@ fn widen_top_level(schema: &mut Value) {
     widen(schema);
 }
 
-/// One kind: the fields of every service, and its own.
+/// The schema of one kind: the common service fields and its own settings.
 fn service(kind: &str, common: &Value, mut settings: Value) -> Value {
     let own = settings["properties"].take();
     let mut properties = common["properties"].clone();

@@ -28,14 +28,12 @@ use crate::query::reason;
 use crate::reconcile::{held_updates, may_start, rests, surplus_waits};
 use crate::state::{DrillReport, FAILURE_KEY, Host, Impaired, Member, Operation, Phase, Service, State};
 
-/// What only the leader knows, beside State.
+/// What the leader knows beyond the replicated state.
 #[derive(Debug, Clone, Default)]
 pub struct Local {
-    /// Its clock.
     pub now: Timestamp,
-    /// The coordinators.
     pub coordinators: Vec<CoordinatorView>,
-    /// How each host is; hosts that are missing are shown as State has them.
+    /// Liveness from heartbeats. A host without an entry is shown as in the state.
     pub liveness: BTreeMap<HostId, Liveness>,
 }
 
@@ -65,7 +63,7 @@ pub fn platform(state: &State, local: &Local) -> Option<PlatformView> {
     })
 }
 
-/// Operations, the ended ones only when asked for.
+/// The running operations and, with `ended_too`, the finished ones.
 #[must_use]
 pub fn operations(state: &State, ended_too: bool) -> Vec<OperationView> {
     let wanted = state.operations.iter().filter(|(_, op)| ended_too || op.outcome.is_none());
@@ -97,7 +95,6 @@ fn of_report(drill: &DrillReport) -> OperationView {
     view
 }
 
-/// One operation.
 #[must_use]
 pub fn operation(id: OperationId, op: &Operation) -> OperationView {
     let needs = op.needs_operator.as_ref();
@@ -201,7 +198,6 @@ fn services(state: &State, local: &Local) -> Vec<ServiceView> {
     names.filter_map(|name| service(state, local, name)).collect()
 }
 
-/// One service.
 #[must_use]
 pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView> {
     let row = state.services.get(name)?;
@@ -308,7 +304,7 @@ fn held(state: &State, name: &Name) -> Vec<Reason> {
     data.into_iter().chain(not_set(state, name)).chain(apart).collect()
 }
 
-/// Why slots are empty, in the scheduler's words.
+/// The scheduler's reason why the first empty slot cannot be filled.
 fn not_placed(state: &State, name: &Name) -> Option<Reason> {
     let layout = placed_layout(state, name)?;
     let filled = state.members_of(name);
@@ -339,7 +335,7 @@ fn member(state: &State, local: &Local, service: &Name, id: MemberId, row: &Memb
     }
 }
 
-/// A member's word, and what it waits for.
+/// A member's status label, and what it waits for.
 fn condition(
     state: &State,
     local: &Local,

@@ -12,7 +12,7 @@ use crate::kind::{MemberFacts, REPLACE_DATA_AFTER};
 use crate::placement::scheduler::choose;
 use crate::state::{Host, Liveness, Service, State};
 
-/// The services that operators wrote, and the coordinators, without these hosts.
+/// The effect of losing these hosts on the top-level services and the coordinators.
 #[must_use]
 pub fn hosts_down(
     state: &State,
@@ -64,7 +64,7 @@ fn adjust_for_image(loss: &mut LossView, after: &State, row: &Service, hosts: &[
     };
 }
 
-/// Coordinators alone are lost: nothing happens to services.
+/// The effect of losing only coordinators, which leaves services running.
 #[must_use]
 pub fn coordinators_down(lost: &[u64], coordinators: &[CoordinatorView]) -> WhatIfView {
     let known = coordinators.iter().filter(|one| lost.contains(&one.id));
@@ -76,7 +76,7 @@ pub fn coordinators_down(lost: &[u64], coordinators: &[CoordinatorView]) -> What
     }
 }
 
-/// The same platform with these hosts silent.
+/// A copy of the state in which these hosts are down.
 fn without(state: &State, hosts: &[HostId], now: Timestamp) -> State {
     let mut after = state.clone();
     for host in hosts {
@@ -105,7 +105,7 @@ fn voters_left(lost: &[u64], coordinators: &[CoordinatorView]) -> (usize, usize)
     )
 }
 
-/// What the loss of coordinators does to the group, if any of them votes.
+/// The effect on the coordinators' quorum. `None` if no voter is lost.
 fn control_plane(lost: &[u64], coordinators: &[CoordinatorView]) -> Option<String> {
     coordinators.iter().find(|one| one.voter && lost.contains(&one.id))?;
     let (left, all) = voters_left(lost, coordinators);
@@ -135,7 +135,7 @@ fn loss(
     let serves = |m: &&MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.ready);
     let ready = facts.members.iter().filter(serves);
     let left = ready.clone().filter(|m| !hosts.contains(&m.host)).count();
-    // Nothing stops that does not go on now.
+    // The service may be down already.
     let stopped = ready.clone().count() == 0;
     let here = |m: &&MemberFacts| hosts.contains(&m.host);
     let leads = facts.members.iter().filter(here).any(|m| kind.leads(&facts, m.slot));
@@ -165,7 +165,7 @@ fn loss(
     })
 }
 
-/// With the hosts gone, one more could go without stopping writes.
+/// Whether writes would survive the loss of any one more host.
 fn bears_another(after: &State, name: &Name, now: Timestamp) -> bool {
     let left = after.hosts.iter().filter(|(_, host)| host.is_up()).map(|(id, _)| id);
     left.into_iter().all(|host| {
@@ -175,7 +175,7 @@ fn bears_another(after: &State, name: &Name, now: Timestamp) -> bool {
     })
 }
 
-/// When what is lost is there again. Nobody may lead before then without an operator's word.
+/// Describes when the lost members would be restored, and whether that needs an operator's confirmation.
 fn repair(after: &State, name: &Name, row: &Service, hosts: &[HostId], needs_word: bool) -> String {
     let Some(layout) = layout_of(name, row) else { return String::new() };
     let members = after.members_of(name);

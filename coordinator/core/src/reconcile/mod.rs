@@ -1,4 +1,4 @@
-//! The table of reconcilers: pure functions that compare State with what it should be and name the next steps.
+//! The reconcilers: pure functions that compare the state with the desired state and propose commands.
 //!
 //! Level-triggered and without other input: all run after every applied entry and on a tick, on the leader only.
 //! Each command is fenced with the state that it was decided on, so that late, repeated and reordered ones are
@@ -53,17 +53,17 @@ use muster_model::time::Timestamp;
 use crate::state::State;
 use crate::state::command::{Act, Command, CommandKind};
 
-/// Compares State with what it should be, and names the next steps.
+/// A reconciler function, by its inputs.
 #[derive(Clone, Copy)]
 pub enum Reconciler {
-    /// What it finds depends on State alone: it never finds anything new at the same State.
+    /// Depends only on the state, so it needs to run only after a change.
     Changes(fn(&State) -> Vec<Command>),
-    /// It finds things at a State that it did not find there a moment before.
+    /// Also depends on the time, so it runs on every tick.
     Times(fn(&State, Timestamp) -> Vec<Command>),
 }
 
 impl Reconciler {
-    /// What it finds now.
+    /// Returns the commands that it proposes.
     #[must_use]
     pub fn look(self, state: &State, now: Timestamp) -> Vec<Command> {
         match self {
@@ -73,7 +73,7 @@ impl Reconciler {
     }
 }
 
-/// All of them.
+/// All reconcilers by name, in the order in which they run.
 pub const ALL: &[(&str, Reconciler)] = &[
     // First: of several decisions about one service, only the first takes effect in a round.
     ("fence", Reconciler::Times(members::fence::fence)),
@@ -110,8 +110,8 @@ pub const ALL: &[(&str, Reconciler)] = &[
 
 /// Runs all reconcilers.
 ///
-/// What one of them proposes makes what another one proposes for the same service stale: that one is then proposed
-/// again on the newer state. So every decision sees the ones before it.
+/// The first command applied to a service makes the others for it stale. They are proposed again on the newer state, so
+/// every decision sees the earlier ones.
 #[must_use]
 pub fn run(state: &State, now: Timestamp) -> Vec<Command> {
     if state.platform.is_none() {
@@ -120,7 +120,7 @@ pub fn run(state: &State, now: Timestamp) -> Vec<Command> {
     ALL.iter().flat_map(|(_, reconciler)| reconciler.look(state, now)).collect()
 }
 
-/// Runs those that time alone may give something to do, at a State at which [`run`] found nothing before.
+/// Runs only the time-dependent reconcilers, for a state in which [`run`] proposed nothing.
 #[must_use]
 pub fn run_again(state: &State, now: Timestamp) -> Vec<Command> {
     if state.platform.is_none() {
@@ -130,7 +130,7 @@ pub fn run_again(state: &State, now: Timestamp) -> Vec<Command> {
     timed.flat_map(|(_, reconciler)| reconciler.look(state, now)).collect()
 }
 
-/// Steps on one service, fenced with the present state.
+/// A command for one service, fenced with the current state. `None` if there are no acts.
 fn fenced(state: &State, service: &Name, acts: Vec<Act>) -> Option<Command> {
     let what = CommandKind::Service { service: service.clone(), seen: state.fence(service), acts };
     match &what {

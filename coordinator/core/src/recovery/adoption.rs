@@ -18,11 +18,11 @@ use crate::state::{Member, Service, State};
 type Services = BTreeMap<Name, Service>;
 type Members = BTreeMap<MemberId, Member>;
 
-/// The service with its child services, as it was in the state `before`, which was rebuilt from what its hosts kept. Its secrets
-/// are still without their values.
+/// Extracts a service and its children from `before`, the state that was rebuilt from the hosts' recovery copies. The
+/// secrets have no values yet.
 ///
 /// # Errors
-/// Why it cannot be taken back as it runs, and what to do about it.
+/// Why the service cannot be adopted unchanged, with the next step for the operator.
 pub fn of(state: &State, before: &State, name: &Name) -> Result<Adoption, String> {
     let row = before.services.get(name).ok_or_else(|| format!("no host has a recovery copy of `{name}`"))?;
     if let Some(parent) = &row.parent {
@@ -81,7 +81,7 @@ fn is_unknown(state: &State, before: &State, name: &Name) -> Result<(), String> 
     ))
 }
 
-/// Without it its members would be rendered again, and perhaps started again.
+/// Requires the services that these ones use. Without them, members would be rendered differently and might restart.
 fn has_what_it_uses(state: &State, before: &State, services: &Services) -> Result<(), String> {
     for (name, row) in services {
         let uses = kind_of(row).map(|kind| kind.reads(&row.spec)).unwrap_or_default();
@@ -112,9 +112,9 @@ fn members(state: &State, before: &State, services: &Services) -> Result<Members
     for (id, row) in services.keys().flat_map(|name| before.members.of(name)) {
         let (title, name) = (row.title(id), before.host_name(&row.host));
         match state.hosts.get(&row.host) {
-            // Its plans are whole: what it had and is not known here is no longer there.
+            // This host already receives complete plans, so it has removed the members that the state does not know.
             Some(host) if host.inventory.is_none() => {}
-            // Made of something else than what runs, it would be started again.
+            // A new rendering could differ from the running container and restart it.
             Some(_) if row.is_planned() && row.rendering.is_none() => {
                 return Err(format!(
                     "{title} is on {name}, which has not reported what it runs; try again when it is ready, or if it is \
@@ -127,7 +127,7 @@ fn members(state: &State, before: &State, services: &Services) -> Result<Members
                     "{title} is on {name}, which joined after the recovered state was saved; run `muster-agent join --adopt` there, then try again"
                 ));
             }
-            // An operator removed the host: what it had is lost with it, and made anew.
+            // The host was removed, so this member is lost and its slot is filled again.
             None => {}
         }
     }
@@ -167,7 +167,7 @@ fn networks(state: &State, before: &State, members: &Members) -> Result<BTreeMap
     Ok(missing)
 }
 
-/// What is here that has some of these addresses.
+/// Names the existing network, or the mesh, that overlaps `subnet`.
 fn in_its_place(state: &State, subnet: Ipv4Net) -> Option<String> {
     let spec = state.spec()?;
     let used = spec.networks.keys().chain(state.blocks.keys());
@@ -199,7 +199,7 @@ fn blocks(state: &State, before: &State, members: &Members) -> Result<Vec<(HostI
     Ok(missing)
 }
 
-/// Name of the host that has a part of this block.
+/// The name of a host whose address block overlaps `net`.
 fn owner(state: &State, network: &Name, net: Ipv4Net) -> Option<String> {
     let mut blocks = state.blocks.get(network)?.iter();
     let found = blocks.find(|(other, _)| other.contains(&net) || net.contains(*other));

@@ -9,29 +9,29 @@ use crate::apply::record;
 use crate::state::State;
 use crate::state::command::LogMeta;
 
-/// Numbers that are left out: those behind the known ones may be in use on hosts, and none is ever used twice.
+/// How many IDs are skipped. Hosts may hold IDs that are newer than the recovered state, and none may be reused.
 const MEMBERS_SKIPPED: u64 = 1_000;
 const OPERATIONS_SKIPPED: u64 = 1_000;
 const TASKS_SKIPPED: u64 = 1_000_000;
 
-/// Who begins it.
+/// The parameters of a new incarnation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Beginning {
-    /// The coordinator that goes on.
+    /// The node ID of the only coordinator that remains.
     pub node: u64,
-    /// Digest of its key; those of all others are revoked.
+    /// The digest of that coordinator's key. All other coordinators' certificates are revoked.
     pub key: String,
-    /// The new incarnation: greater than any before.
+    /// Must be greater than every earlier incarnation.
     pub incarnation: u64,
-    /// Position in the log.
+    /// The Raft log index at which the incarnation starts.
     pub index: LogIndex,
-    /// When.
     pub at: Timestamp,
     /// For the history and the audit log: `recovered`, `restored from a snapshot of ...`.
     pub how: String,
 }
 
-/// Begins it. False = there is no platform in this state. Hosts that are `lost` for good are not waited for.
+/// Starts the incarnation, and awaits an inventory from every host that is not in `lost`. Returns `false` if the state has
+/// no platform.
 #[must_use]
 pub fn begin(state: &mut State, beginning: &Beginning, lost: &BTreeSet<HostId>) -> bool {
     let Some(platform) = state.platform.as_mut() else { return false };
@@ -45,18 +45,19 @@ pub fn begin(state: &mut State, beginning: &Beginning, lost: &BTreeSet<HostId>) 
     state.coordinators.retain(|node, _| *node == beginning.node);
     for row in state.certificates.values_mut().filter(|row| row.subject.contains("/coordinator/")) {
         if row.key_digest == beginning.key {
-            // A copy of its directory may be from before its removal.
+            // The coordinator may run from a copy of its data directory that predates its removal.
             row.revoked = None;
         } else {
             row.revoked.get_or_insert_with(|| "left behind by a recovery".to_owned());
         }
     }
-    // Nothing on a host is stopped or removed until its agent has said what is there.
+    // Nothing on a host is stopped or removed until its agent has reported its inventory.
     for (id, host) in &mut state.hosts {
         host.inventory = (!lost.contains(id)).then(Vec::new);
         host.version = meta.index;
     }
-    // A member that has run has taken its volumes. If they are in the quarantine now, it has been replaced since, and they are stale.
+    // A member that has started already has its volumes. If they are quarantined now, it was replaced since and they are
+    // stale.
     for member in state.members.values_mut().filter(|member| member.last_start.is_some()) {
         (member.inherits, member.restores) = (None, None);
     }

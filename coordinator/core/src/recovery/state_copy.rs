@@ -20,44 +20,43 @@ use serde::{Deserialize, Serialize};
 use crate::state::format::{FormatError, STATE_FORMAT};
 use crate::state::{Host, Liveness, Member, Phase, Platform, Rendering, SecretRow, Service, State};
 
-/// Numbers of operations and tasks are kept in steps: each new one would be a change otherwise.
+/// The next operation and task IDs are rounded up to these multiples, so that the copy does not change with each new ID.
 const OPERATIONS_STEP: u64 = 1_000;
 const TASKS_STEP: u64 = 100_000;
 
-/// No platform's is larger, in bytes; what claims to be is not read on.
+/// The limit on a decompressed copy, in bytes.
 const UNPACKED_MAX: u64 = 256 << 20;
 
-/// The kept part of a state.
+/// The part of the state that agents store.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StateCopy {
-    /// Everything but renderings and sealed values.
+    /// The state without renderings, secret values and transient data.
     pub state: State,
-    /// What members were rendered from; the result is in the plan of their host.
+    /// Identifies each member's rendering, whose content is in its host's plan.
     pub renderings: BTreeMap<MemberId, RenderingNote>,
 }
 
-/// A rendering without its text.
+/// The metadata of a rendering.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenderingNote {
-    /// The revision that it was rendered from.
     pub revision: Revision,
-    /// Hash of everything that it was rendered from.
+    /// The hash of the rendering's inputs.
     pub inputs: String,
-    /// Hash of the whole result.
+    /// The hash of the rendered container and its guard.
     pub hash: String,
 }
 
-/// What became of a keepsake and the plans of hosts.
+/// The result of merging a recovery copy with the hosts' plans.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rebuilt {
-    /// The state, still without any secret's value.
+    /// Its secrets have no values yet.
     pub state: State,
-    /// What an operator should know, line by line.
+    /// Discrepancies to report to the operator, one per line.
     pub notes: Vec<String>,
 }
 
 impl StateCopy {
-    /// Of this state; absent = there is no platform in it.
+    /// `None` if the state has no platform.
     #[must_use]
     pub fn of(state: &State) -> Option<Self> {
         let platform = Platform { spec_index: LogIndex(0), ..state.platform.clone()? };
@@ -93,7 +92,8 @@ impl StateCopy {
         Some(Self { state: kept, renderings })
     }
 
-    /// Its bytes: text that is packed, since every host of a large platform is given it after each change.
+    /// Encodes the copy as zlib-compressed JSON in Base64. Its size matters, because every host receives it after each
+    /// change.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut packed = ZlibEncoder::new(Vec::new(), Compression::fast());
@@ -102,10 +102,10 @@ impl StateCopy {
         STANDARD.encode(packed.finish().expect("memory takes all bytes")).into_bytes()
     }
 
-    /// Reads one.
+    /// Decodes a stored copy.
     ///
     /// # Errors
-    /// It is none, or a newer version wrote it.
+    /// The bytes are not a recovery copy, or have a newer state format.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
         #[derive(Deserialize)]
         struct Outer {
@@ -124,8 +124,8 @@ impl StateCopy {
         serde_json::from_slice(&json).map_err(unreadable)
     }
 
-    /// The state as it was, with what the hosts' own plans say of their members. A host without a plan keeps its members;
-    /// what they were made of is found out anew.
+    /// Rebuilds the state, taking the members' renderings from their hosts' plans. A host without a plan keeps its members,
+    /// which are rendered again.
     #[must_use]
     pub fn rebuild(self, plans: &BTreeMap<HostId, HostPlan>) -> Rebuilt {
         let Self { mut state, renderings } = self;
@@ -161,7 +161,7 @@ fn unpacked(bytes: &[u8]) -> io::Result<Vec<u8>> {
     Ok(json)
 }
 
-/// Every host stores this copy.
+/// Removes the secrets of kept data, because every host stores the copy.
 fn without_secrets(set: &crate::state::KeptSet) -> Arc<crate::state::KeptSet> {
     Arc::new(crate::state::KeptSet { secrets: BTreeMap::new(), ..set.clone() })
 }
@@ -230,7 +230,7 @@ fn member_row(member: &Member) -> Member {
     }
 }
 
-/// Placed, but its host was never told: nothing of it was ever made.
+/// Drops active members that are missing from their host's plan. The host never received them, so they have no data.
 fn forget_unplanned(state: &mut State, host: &HostId, plan: &HostPlan, notes: &mut Vec<String>) {
     let planned: BTreeSet<MemberId> = plan.members.iter().map(|member| member.member).collect();
     let name = state.host_name(host);
@@ -250,7 +250,7 @@ fn take(row: &mut Member, of_plan: &MemberPlan, note: Option<&RenderingNote>) {
     let note = note.filter(|note| note.hash == hash);
     row.rendering = Some(Rendering {
         revision: note.map_or(of_plan.revision, |note| note.revision),
-        // Without it the member is rendered anew; the same result needs no new container.
+        // An empty hash forces a new rendering. The container is kept if the result is the same.
         inputs: note.map(|note| note.inputs.clone()).unwrap_or_default(),
         container_hash: of_plan.rendered.container_hash(),
         hash,
@@ -264,7 +264,7 @@ fn take(row: &mut Member, of_plan: &MemberPlan, note: Option<&RenderingNote>) {
     row.has_data |= of_plan.has_data;
 }
 
-/// Placed after the keepsake was made. What does not fit is left to the inventory, which names it.
+/// Adds a member that is newer than the copy. One that conflicts with the state is left to be reported as an orphan.
 fn add(state: &mut State, host: &HostId, of_plan: &MemberPlan, notes: &mut Vec<String>) {
     let title = format!("{} (member {}) on {}", of_plan.slot, of_plan.member, state.host_name(host));
     let service = &of_plan.slot.service;

@@ -1,4 +1,4 @@
-//! Services that are newer than the snapshot that the control plane was set back to: taken back as they run, or left alone.
+//! Adoption of services that are newer than the restored snapshot.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::recovery::incarnation::{Beginning, begin};
 use crate::recovery::state_copy::StateCopy;
 use crate::state::Certificate;
 
-/// Three hosts whose control plane was set back to before these services were made: it, what the hosts kept, and their plans.
+/// Three hosts restored from a snapshot that predates these services. Also returns the rebuilt state and the host plans.
 fn set_back(services: serde_json::Value) -> (World, State, BTreeMap<HostId, HostPlan>) {
     let mut world = World::new(3);
     let snapshot = world.state.clone();
@@ -75,7 +75,7 @@ fn a_database_that_was_found_is_known_again_and_nothing_is_started_again() {
         assert_eq!((&new.members, &new.network), (&old.members, &old.network));
     }
     assert_eq!(world.restarts.len(), started, "containers were made or started again");
-    // As it is in the operator's file.
+    // Applying the original spec creates no revision.
     world.apply_spec(&spec(postgres()));
     assert_eq!(world.state.services[&name("pg-main")].revision, revision(1));
 }
@@ -136,7 +136,7 @@ fn what_cannot_be_taken_back_as_it_runs_is_refused_with_what_to_do() {
         ),
         "{told}"
     );
-    // An operator removed it, so it never comes back.
+    // The host was removed, so it cannot return.
     let row = Certificate {
         subject: format!("muster://demo/agent/{}", host_id(3)),
         key_digest: "aa".to_owned(),
@@ -154,7 +154,7 @@ fn what_cannot_be_taken_back_as_it_runs_is_refused_with_what_to_do() {
     assert!(told.contains("only if they are not, run `muster service remove pg-main --keep-data`"), "{told}");
 }
 
-/// Root on a host can say anything. After the last number came 0 again, and new members took the place of old ones.
+/// A compromised host can report any member ID. One near the maximum would wrap the counter, so that IDs are reused.
 #[test]
 fn a_member_with_a_number_behind_which_there_are_none_is_refused() {
     let (mut world, before, _) = set_back(postgres());

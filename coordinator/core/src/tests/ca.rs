@@ -1,4 +1,4 @@
-//! A rotation of the platform's CA: what is trusted, who is waited for, when it ends.
+//! CA rotation: which CAs are trusted, what the rotation waits for, and when it ends.
 
 use muster_model::ca::mark;
 
@@ -20,7 +20,7 @@ fn follow(follower: CaFollower, mark: &str) -> CommandKind {
     CommandKind::FollowCa { follower, mark: mark.to_owned() }
 }
 
-/// Two hosts and a coordinator, none of which has followed.
+/// A started rotation with two hosts and a coordinator, none of which has renewed its certificate.
 fn begun() -> (World, String) {
     let mut world = World::new(2);
     world.must(CommandKind::PutSecret {

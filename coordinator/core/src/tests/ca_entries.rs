@@ -1,13 +1,13 @@
-//! Entries about the platform's CA: how long its parts may be, how its key is counted, what ends a rotation.
+//! Log entries for the CA: size limits, key versions, and the end of a rotation.
 
 use super::*;
 use crate::state::CA_KEY;
 use crate::state::command::NewCa;
 
-/// Longest part of a CA, in bytes.
+/// The size limit of each certificate and key, in bytes.
 const LONGEST: usize = 8 * 1024;
 
-/// A CA whose certificates and key are so long.
+/// A CA whose certificates and key have these lengths.
 fn new_ca(lengths: [usize; 4]) -> CommandKind {
     let [pem, vouched, former, sealed] = lengths.map(|length| "x".repeat(length));
     CommandKind::BeginCaRotation(Box::new(NewCa { pem, vouched, former, sealed }))

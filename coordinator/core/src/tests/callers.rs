@@ -1,4 +1,4 @@
-//! What is remembered of those who call, so that a repeated call has no second effect, and for how long.
+//! Deduplication of repeated requests, and how long callers are remembered.
 
 use super::*;
 use crate::apply::remembered;

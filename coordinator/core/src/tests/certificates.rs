@@ -1,4 +1,4 @@
-//! Certificates of services: when one is due, for whom, and what connection strings say of it.
+//! Service certificates: when one is due, its names, and its effect on connection strings.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ fn due(world: &World) -> Vec<CertificateNeed> {
     needed_certificates(&world.state, world.now)
 }
 
-/// Makes what is due, as the leading coordinator does; to be renewed in an hour.
+/// Issues the due certificates as the leader would, with renewal in an hour.
 fn make(world: &mut World) {
     for need in due(world) {
         let renew = Timestamp(world.now.0 + 3_600_000);
@@ -54,7 +54,7 @@ fn it_names_members_and_proxies_and_is_made_anew_when_they_change_or_its_time_co
     make(&mut world);
     let later = Timestamp(world.now.0 + 3_600_000);
     assert_eq!(needed_certificates(&world.state, later)[0].replaces, 2);
-    // Another member, another address.
+    // A changed address needs a new certificate.
     let (id, _) = world.state.members_of(&name("pg-main-proxy"))[&1];
     world.state.members.get_mut(id).unwrap().addresses[0].address = [172, 31, 10, 250].into();
     let need = due(&world).pop().unwrap();
@@ -84,7 +84,7 @@ fn connection_strings_say_what_members_have_and_files_of_today_are_not_changed_b
     let mut world = World::with_postgres();
     let url = |world: &World| endpoints(&world.state, &name("pg-main"), None)[0].url.clone();
     assert!(url(&world).ends_with("&sslmode=verify-full&sslrootcert=${ca}"));
-    // A member of a coordinator before TLS.
+    // Simulate members that were rendered by a version without TLS.
     let members: Vec<_> = world.state.members_of(&name("pg-main")).values().map(|(id, _)| *id).collect();
     for id in members {
         let rendering = world.state.members.get_mut(id).unwrap().rendering.as_mut().unwrap();
@@ -96,7 +96,7 @@ fn connection_strings_say_what_members_have_and_files_of_today_are_not_changed_b
     let restarts = world.restarts.len();
     world.run_for(muster_model::time::Millis::seconds(5));
     assert!(!url(&world).contains("ssl"), "rendered anew although nothing it depends on changed");
-    // The word in the spec is a change; it is a reload.
+    // Setting `tls` takes effect with a reload.
     world.apply_spec(&spec(json!({ "pg-main": { "kind": "postgres", "tls": "required" } })));
     world.run_for(muster_model::time::Millis::seconds(5));
     assert!(url(&world).contains("sslmode=verify-full"));
@@ -123,7 +123,7 @@ fn a_wish_that_was_given_up_keeps_no_certificate_from_being_renewed() {
     let need = due(&world).pop().unwrap();
     assert_eq!((need.secret.as_str(), need.replaces), (TLS, 2));
     make(&mut world);
-    // Nor does the next wish bring what was made for that one.
+    // The next rotation does not reuse the cancelled one's certificate.
     let operation = ask(&mut world);
     let need = due(&world).pop().unwrap();
     assert_eq!((need.secret.as_str(), need.replaces), ("pg-main/tls@next", 1));

@@ -1,4 +1,4 @@
-//! The steps of a drill, each on one given state: what it waits for, what it hands on, and how it ends.
+//! Each step of a drill on a fixed state: what it waits for, what it records, and how it ends.
 
 use super::*;
 use crate::model::drill::DrillStep;
@@ -6,7 +6,7 @@ use crate::state::command::{Act, Advance};
 use crate::state::{OperationKind, Outcome};
 
 const AT_ONCE: Millis = Millis(0);
-/// From then on health counts: the fault lasts for 10 s, and what was seen before may arrive for another 5 s.
+/// The delay until health counts: 10 s of fault, and 5 s for earlier reports to arrive.
 const COUNTS: Millis = Millis::seconds(15);
 
 /// A drill that was just started, on a service of one member.
@@ -25,7 +25,7 @@ fn drill(world: &mut World) -> &mut Operation {
     world.state.operations.values_mut().next().expect("it was started")
 }
 
-/// One whose writer writes steadily.
+/// A drill whose writer writes steadily.
 fn warm(fault: &str) -> World {
     let mut world = begun(fault);
     world.run_until("the writer writes", |state| {
@@ -34,7 +34,7 @@ fn warm(fault: &str) -> World {
     world
 }
 
-/// The same, having just come to this step.
+/// A drill that has just reached this step.
 fn brought_to(step: DrillStep) -> World {
     let mut world = warm("kill-container");
     let now = world.now;
@@ -43,20 +43,19 @@ fn brought_to(step: DrillStep) -> World {
     world
 }
 
-/// What was seen last of the only member of a service whose name begins so.
+/// The observed status of the only member of the service with this name prefix.
 fn seen<'a>(world: &'a mut World, service: &str) -> &'a mut Observed {
     let mut members = world.state.members.values_mut();
     let row = members.find(|row| row.slot.service.as_str().starts_with(service)).expect("it is placed");
     row.observed.as_mut().expect("it runs")
 }
 
-/// The writer is gone from every host.
 fn remove_writer(world: &mut World) {
     world.state.members.retain(|_, row| row.slot.service.as_str() == "cache");
     world.state.services.retain(|service, _| service.as_str() == "cache");
 }
 
-/// The drill's next step, decided so long from now; absent = it stays as it is.
+/// The drill's next step after `span`, if any.
 fn next(world: &World, span: Millis) -> Option<Advance> {
     let commands = reconcile::run(&world.state, world.now.after(span));
     commands.into_iter().find_map(|command| match command.what {
@@ -65,7 +64,7 @@ fn next(world: &World, span: Millis) -> Option<Advance> {
     })
 }
 
-/// It takes its next step.
+/// Applies the drill's next step.
 fn go_on(world: &mut World) {
     let next = next(world, AT_ONCE).expect("it has a next step");
     world.must(CommandKind::Advance(Box::new(next)));

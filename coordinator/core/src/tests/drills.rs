@@ -100,7 +100,7 @@ fn a_replica_is_killed_and_the_leader_stays() {
     assert_eq!(world.state.drills[0].report["acted"], "nothing needed");
 }
 
-/// The leader is killed, and another member leads afterwards.
+/// Runs a drill in which the primary is killed and another member takes over.
 fn moved_by(release: bool) -> serde_json::Value {
     let mut world = World::with_postgres();
     let id = start(&mut world, "kill-container");

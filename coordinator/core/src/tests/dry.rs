@@ -1,4 +1,4 @@
-//! What an apply is told beforehand.
+//! Dry runs: the changes, warnings and refusals of a plan.
 
 use muster_model::view::PlanView;
 use muster_spec::Places;
@@ -6,7 +6,7 @@ use muster_spec::Places;
 use super::*;
 use crate::query::dry_run;
 
-/// A plan of a spec that was made without a file.
+/// Plans a spec that has no source file.
 fn plan(world: &World, spec: &Arc<PlatformSpec>) -> PlanView {
     dry_run::plan(&world.state, spec, &Places::default(), world.now, &[])
 }
@@ -165,7 +165,7 @@ fn a_strict_database_survives_a_host_with_three_members_and_not_with_two() {
         assert!(found.len() == 2 && found[0].message.contains("until a replica confirms"), "{found:?}");
     };
     judge(&world);
-    // The third one runs until it may leave, and is nothing to count on.
+    // The surplus third member still runs, but must not be counted.
     world.apply_spec(&strict(3));
     world.run_until("all ready", |state| state.members.len() == 8 && all_ready(state));
     judge(&world);
@@ -186,7 +186,7 @@ fn an_outage_refuses_no_file_that_demands_to_survive_a_host() {
         let view = plan(&world, &written(more));
         assert_eq!((view.refusals, view.warnings), (Vec::new(), Vec::new()), "{more}");
     }
-    // A host that left for good: what was accepted holds nothing up, and is told.
+    // An applied spec that no longer meets `survive` gets a warning, not a refusal.
     world.state.hosts.get_mut(&host_id(3)).unwrap().zone = "zone-1".to_owned();
     let by_zone = json(r#"{"pg-main":{"kind":"postgres","survive":"zone"}}"#);
     assert!(!plan(&world, &by_zone).refusals.is_empty());

@@ -1,4 +1,4 @@
-//! Work that kinds ask for: when it begins, what it interrupts, what it gives way to, what it waits for.
+//! Procedures that kinds request: when they start, what they interrupt, what they yield to, and what they wait for.
 
 use super::*;
 use crate::kind::rotate;
@@ -8,7 +8,7 @@ use crate::reconcile::Turn;
 use crate::state::command::Advance;
 use crate::state::{OperationKind, Outcome};
 
-/// A database of one member, and the member of etcd that belongs to it.
+/// A single-member database with its etcd.
 fn database() -> World {
     let mut world = World::new(3);
     world.apply_spec(&spec(serde_json::json!({ "pg-main": { "kind": "postgres", "mode": "single" } })));
@@ -17,7 +17,7 @@ fn database() -> World {
     world
 }
 
-/// The file of its etcd is full, which cannot wait, or only much larger than its keys, which can.
+/// Makes etcd's file full, which is urgent, or only fragmented, which can wait.
 fn grow(world: &mut World, full: bool) {
     let (member, _) = world.state.members_of(&name("pg-main-etcd"))[&1];
     let row = world.state.members.get_mut(member).expect("it is placed");
@@ -53,7 +53,7 @@ fn look(world: &World, which: &str, now: Timestamp) -> Vec<CommandKind> {
     reconciler.look(&world.state, now).into_iter().map(|command| command.what).collect()
 }
 
-/// The services for which work begins.
+/// The services for which a procedure would start.
 fn begins(world: &World, now: Timestamp) -> Vec<Name> {
     let service = |what: CommandKind| match what {
         CommandKind::StartOperation { service, .. } => Some(service),
@@ -128,7 +128,7 @@ fn a_drill_is_interrupted_only_while_it_waits_for_its_service_to_recover() {
     }
 }
 
-/// Whoever was to get the role was lost, and nobody was asked about that.
+/// A switchover whose target is lost must not block an urgent procedure once it has paused.
 #[test]
 fn a_role_that_moves_is_interrupted_only_once_an_operator_is_asked_about_it() {
     let mut world = database();
@@ -145,7 +145,7 @@ fn a_role_that_moves_is_interrupted_only_once_an_operator_is_asked_about_it() {
 fn work_gives_way_to_what_is_urgent_if_it_can_wait_and_waits_for_an_operator() {
     let mut world = database();
     grow(&mut world, true);
-    // The work waits until the database serves.
+    // The procedure waits until the database serves.
     let (member, _) = world.state.members_of(&name("pg-main"))[&1];
     let seen = &mut world.state.members.get_mut(member).expect("it is placed").observed;
     seen.as_mut().expect("it runs").ready = false;
@@ -187,7 +187,7 @@ fn other_work_goes_on_waiting_by_itself_once_its_question_is_settled() {
     );
 }
 
-/// Nothing came within the whole span, and the operator is asked.
+/// Lets the step's deadline pass, so that the operation pauses.
 fn wait_in_vain(world: &mut World, id: OperationId) {
     let waits = next(world, world.now).expect("it says what it waits for");
     world.must(CommandKind::Advance(Box::new(waits)));
@@ -197,7 +197,7 @@ fn wait_in_vain(world: &mut World, id: OperationId) {
     assert!(row(world, id).needs_operator.is_some());
 }
 
-/// Three members of MariaDB, and work on them that the platform would begin only if none of them served.
+/// A healthy MariaDB cluster on which a cold start has been forced.
 fn cold_start() -> (World, OperationId) {
     let mut world = World::new(3);
     world.apply_spec(&spec(serde_json::json!({ "shop": { "kind": "mariadb" } })));
@@ -228,7 +228,7 @@ fn an_operator_is_asked_until_there_is_something_else_to_do() {
     assert_eq!(next(&world, world.now).and_then(|next| next.outcome), Some(Outcome::Done));
 }
 
-/// A server that ends again and again says something else each time, and a copy may say how far it is.
+/// The detail changes with each crash of a server, or as a state transfer progresses.
 #[test]
 fn a_question_stays_and_tells_how_the_same_thing_is_now() {
     let (mut world, id) = cold_start();

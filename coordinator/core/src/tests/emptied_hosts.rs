@@ -1,4 +1,4 @@
-//! Hosts that are emptied: what stays on them and why, and when a replacement is tried again.
+//! Draining hosts: which members stay and why, and when a replacement is retried.
 
 use muster_model::view::Scheduling;
 

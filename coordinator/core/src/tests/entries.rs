@@ -1,4 +1,4 @@
-//! What apply refuses, and what it does once only.
+//! Log entries that `apply` rejects, and those that take effect only once.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! Why something is as it is, for people.
+//! The output of `muster explain`.
 
 use super::*;
 use crate::query::explain;
@@ -25,7 +25,7 @@ fn one_slot_is_explained_without_the_others() {
     assert!(explain::slot(&world.state, &"pg-main/9".parse().unwrap(), world.now).is_none());
 }
 
-/// `not formed yet` stood there for good.
+/// Such a service would be shown as not bootstrapped forever.
 #[test]
 fn nothing_is_said_of_forming_where_each_member_serves_by_itself() {
     let database = World::with_postgres();

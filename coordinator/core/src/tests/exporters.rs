@@ -1,4 +1,4 @@
-//! Exporters: beside their members, out of everybody's way, readable in one network.
+//! Exporters run next to their members, block no operation, and are reachable from one network.
 
 use super::*;
 use crate::plan::rules::rules;
@@ -92,7 +92,7 @@ fn an_image_that_does_not_work_holds_up_nobody() {
     let bad = |(_, member): &(MemberId, &Member)| !member.seen().is_some_and(|seen| seen.ready);
     assert!(world.state.members_of(&name(METRICS)).values().all(bad));
     assert!(world.state.operations.values().all(|op| op.outcome.is_some()), "nobody is asked");
-    // The database is updated all the same, and its lost member replaced.
+    // A broken exporter blocks neither the database's update nor the replacement of a lost member.
     let newer = serde_json::json!({ "metrics_image": "muster/broken:1", "image": "muster/postgres:15-next" });
     world.apply_spec(&watched(newer));
     world.run_until("updated", |state| {

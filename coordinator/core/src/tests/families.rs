@@ -1,4 +1,4 @@
-//! Work that the platform begins by itself: once for a whole family, and never beside an operation.
+//! Automatic operations: one per service group, and none while another is running.
 
 use muster_model::view::Scheduling;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::state::ChildOrder;
 use crate::state::{OperationKind, ServiceParent};
 
-/// These services, once every member serves.
+/// A platform with these services, all ready.
 pub fn world_of(hosts: usize, services: serde_json::Value) -> World {
     let mut world = World::new(hosts);
     world.apply_spec(&spec(services));
@@ -14,14 +14,14 @@ pub fn world_of(hosts: usize, services: serde_json::Value) -> World {
     world
 }
 
-/// What one reconciler finds now.
+/// The commands that one reconciler proposes now.
 pub fn found(world: &World, which: &str) -> Vec<Command> {
     let known = reconcile::ALL.iter().find(|(name, _)| *name == which);
     let (_, reconciler) = known.expect("it is one of them");
     reconciler.look(&world.state, world.now)
 }
 
-/// The operations that it would begin.
+/// The operations that one reconciler would start.
 pub fn begins(world: &World, which: &str) -> Vec<String> {
     let begun = found(world, which).into_iter().map(|command| match command.what {
         CommandKind::StartOperation { service, kind, .. } => format!("{service}: {}", kind.name()),
@@ -30,13 +30,13 @@ pub fn begins(world: &World, which: &str) -> Vec<String> {
     begun.collect()
 }
 
-/// From now on a service is there for another one.
+/// Makes one service a child of another.
 pub fn make_part(world: &mut World, owner: &str, part: &str) {
     let parent = ServiceParent { owner: name(owner), role: name(part), order: ChildOrder::AfterOwner };
     world.state.services.get_mut(&name(part)).expect("it is in the spec").parent = Some(parent);
 }
 
-/// `one` and a part of it, `two`, each with a member on host 1, which is left. There is room on host 2.
+/// `one` and its child `two`, each with a member on host 1, which is being vacated. Host 2 is empty.
 pub fn leaving(scheduling: Scheduling) -> World {
     let app = serde_json::json!({ "kind": "app", "image": "demo/web:1" });
     let mut world = world_of(1, serde_json::json!({ "one": app, "two": app }));

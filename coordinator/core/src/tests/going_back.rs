@@ -1,4 +1,4 @@
-//! Where a service goes back to on an operator's word, and when its kind does not let it.
+//! Rollbacks: the revision that a service returns to, and when its kind refuses.
 
 use super::families::{found, world_of};
 use super::*;
@@ -46,7 +46,7 @@ fn what_the_newest_revision_may_have_written_cannot_be_left_once_it_served() {
     }
 }
 
-/// That was allowed as soon as nobody was ready, and streams that only the new servers had would have been lost.
+/// The rollback would lose the streams that only the added servers have.
 #[test]
 fn servers_that_have_data_are_not_given_up_although_nobody_serves_now() {
     let bus = |members: u32| serde_json::json!({ "bus": { "kind": "nats", "members": members } });
@@ -64,7 +64,7 @@ fn servers_that_have_data_are_not_given_up_although_nobody_serves_now() {
     assert!(why.starts_with("`bus` cannot be scaled from 5 to 3 members: streams would be lost"), "{why}");
 }
 
-/// With these versions; what becomes of an update that fails is said, too.
+/// A database with these image tags and this `on_failure` policy.
 fn database(version: &str, etcd: &str, on_failure: &str) -> serde_json::Value {
     serde_json::json!({ "pg-main": {
         "kind": "postgres",
@@ -74,7 +74,7 @@ fn database(version: &str, etcd: &str, on_failure: &str) -> serde_json::Value {
     } })
 }
 
-/// A database that serves. From now on a version with `broken` in its name never does.
+/// A ready database. Images with `broken` in their names never become ready.
 fn serving(on_failure: &str) -> World {
     let mut world = world_of(3, database("15", "3.5.9", on_failure));
     world.run_for(Millis::seconds(5));
@@ -82,7 +82,7 @@ fn serving(on_failure: &str) -> World {
     world
 }
 
-/// What the members of a service are made of.
+/// The image tags of a service's members.
 fn versions(world: &World, service: &str) -> BTreeSet<String> {
     let members = world.state.members_of(&name(service)).into_values();
     let images = members.map(|(_, row)| row.rendering.as_ref().expect("it runs").rendered.image.clone());
@@ -97,7 +97,7 @@ fn asks(state: &State) -> bool {
     state.operations.values().any(|operation| operation.needs_operator.is_some())
 }
 
-/// On an operator's word, or by itself once the update failed.
+/// Completes a rollback: the automatic one, or a requested one if the update pauses on failure.
 fn goes_back(world: &mut World, on_failure: &str) {
     let service = name("pg-main");
     if on_failure == "rollback" {
@@ -110,12 +110,12 @@ fn goes_back(world: &mut World, on_failure: &str) {
         world.must(CommandKind::StartOperation { service, kind, seen: None });
     }
     world.run_until("all serve", is_at_rest);
-    // Whatever is left to do would have begun by then.
+    // Allow any further operation to start.
     world.run_for(Millis::seconds(30));
     world.run_until("all serve still", is_at_rest);
 }
 
-/// Its etcd came first, and had written what the older one does not read when the database's image failed.
+/// etcd is updated first, so its data is already in the new format when the database's image fails.
 #[test]
 fn a_database_goes_back_and_its_etcd_stays_with_the_version_that_served() {
     for on_failure in ["pause", "rollback"] {
@@ -131,7 +131,7 @@ fn a_database_goes_back_and_its_etcd_stays_with_the_version_that_served() {
     }
 }
 
-/// That was refused because of its etcd.
+/// An etcd that cannot be downgraded must not block the rollback.
 #[test]
 fn a_database_that_served_with_its_newest_revision_goes_back_without_its_etcd() {
     let mut world = serving("pause");
@@ -147,7 +147,7 @@ fn is_new(row: &Member) -> bool {
     row.rendering.as_ref().is_some_and(|rendering| rendering.rendered.image.ends_with(":15.1"))
 }
 
-/// The database's members had the newest revision by then, without a new container: so it was refused.
+/// The database's members take the new revision without a restart, which must not block the rollback.
 #[test]
 fn an_etcd_that_never_served_with_its_newest_version_goes_back() {
     for on_failure in ["pause", "rollback"] {
@@ -159,7 +159,7 @@ fn an_etcd_that_never_served_with_its_newest_version_goes_back() {
     }
 }
 
-/// A cache of one member with this version, once it serves.
+/// A ready single-member cache with this version.
 fn cached(version: &str, on_failure: &str) -> World {
     let mut world = world_of(1, cache(version, on_failure));
     world.run_for(Millis::seconds(5));
@@ -175,7 +175,7 @@ fn cache(version: &str, on_failure: &str) -> serde_json::Value {
     } })
 }
 
-/// That was allowed as soon as nobody was ready.
+/// The data stays in the newer format even if no member is ready.
 #[test]
 fn a_version_that_served_is_not_left_for_an_older_one_although_nobody_serves_now() {
     let mut world = cached("7.0.15", "pause");
@@ -201,7 +201,7 @@ fn a_newer_version_that_never_served_is_taken_back() {
     assert_eq!(versions(&world, "cache"), ["7.0.15".to_owned()].into());
 }
 
-/// That was refused, because the one that does not work was in force.
+/// The downgrade check compares with the last image that served, not with the current spec.
 #[test]
 fn the_version_that_served_can_be_written_again_after_one_that_never_did() {
     let mut world = cached("7.0.15", "pause");
@@ -221,7 +221,7 @@ fn the_version_that_served_can_be_written_again_after_one_that_never_did() {
     assert_eq!(versions(&world, "cache"), ["7.0.15".to_owned()].into());
 }
 
-/// It served for a moment, and has written newer files.
+/// The new version served briefly, so it has written data in its format.
 #[test]
 fn no_rollback_is_recommended_that_would_be_refused() {
     let mut world = cached("7.0.15", "pause");
@@ -235,7 +235,7 @@ fn no_rollback_is_recommended_that_would_be_refused() {
     assert!(remedy.contains("muster op continue") && !remedy.contains("rollback"), "{remedy}");
 }
 
-/// It got one slot: a member that was lost with its host was given up, and nobody took its place.
+/// With a single slot, a lost etcd member would not be replaced.
 #[test]
 fn an_etcd_keeps_its_members_when_its_database_goes_back_to_a_single_one() {
     let mut world = World::with_postgres();
@@ -248,7 +248,7 @@ fn an_etcd_keeps_its_members_when_its_database_goes_back_to_a_single_one() {
     };
     world.apply_spec(&spec(serde_json::json!({ "pg-main": { "kind": "postgres", "mode": "single" } })));
     assert_eq!(slots(&mut world), Some(3));
-    // As an earlier version of the coordinator left it.
+    // Simulate the state that an earlier coordinator version left.
     let row = world.state.services.get_mut(&etcd).expect("it belongs to the database");
     Arc::make_mut(&mut row.spec).settings.insert("members".to_owned(), serde_json::json!(1));
     world.settled = None;
@@ -260,19 +260,19 @@ fn first<'a>(world: &'a mut World, service: &str) -> &'a mut Member {
     members.find(|row| row.slot.service.as_str() == service).expect("it is placed")
 }
 
-/// From now on its first member is made of this image.
+/// Sets the image of the service's first member.
 fn made_of<'a>(world: &'a mut World, service: &str, image: &str) -> &'a mut Member {
     let row = first(world, service);
     Arc::make_mut(&mut row.rendering.as_mut().expect("it runs").rendered).image = image.to_owned();
     row
 }
 
-/// The same, and it serves.
+/// Sets the image of the service's first member, and marks it ready.
 fn serves_with(world: &mut World, service: &str, image: &str) {
     made_of(world, service, image).observed.as_mut().expect("it runs").ready = true;
 }
 
-/// The image that is recorded by now, once and for all.
+/// Runs the `bootstrap` reconciler, and returns the image recorded as having served.
 fn recorded(world: &mut World, service: &str) -> String {
     for command in found(world, "bootstrap") {
         world.command(&command).expect("it was decided on this state");
@@ -301,7 +301,7 @@ fn one_member_of_etcd_alone_writes_nothing_that_the_others_do_not_read() {
     assert_eq!(recorded(&mut world, "pg-main-etcd"), old);
 }
 
-/// The update to the image that served stopped there, because the others ran an older version than the one that was to follow them.
+/// The version check must not stop an update back to the last image that served.
 #[test]
 fn whoever_returns_to_the_image_that_served_crosses_no_version() {
     let mut world = World::with_redis(1, [11, 21, 31]);

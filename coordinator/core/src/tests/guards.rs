@@ -1,5 +1,4 @@
-//! Stops that an agent refuses, because the others would not bear them at that moment: told, tried again, and no obstacle to a
-//! repair.
+//! Stops that an agent refuses because a guard fails: they are reported and retried, and do not block a repair.
 
 use muster_model::view::{OperationState, Scheduling};
 

@@ -1,11 +1,11 @@
-//! What the history tells, each thing once, and how much of it is kept.
+//! The event history: each event is recorded once, and retention is limited.
 
 use muster_model::observed::Condition;
 
 use super::*;
 use crate::state::EVENTS_KEPT;
 
-/// The lines that the history gets by this.
+/// Applies a command, and returns the events that it adds.
 fn told(world: &mut World, what: CommandKind) -> Vec<String> {
     let before = world.state.events.len();
     world.must(what);

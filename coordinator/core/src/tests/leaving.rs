@@ -1,10 +1,10 @@
-//! Who is taken away and who stays: of removed services, on lost hosts, in slots that are no longer wanted.
+//! Retiring members: of removed services, on lost hosts, and in surplus slots.
 
 use super::*;
 use crate::state::command::Act;
 use crate::state::{Member, OperationKind, Phase};
 
-/// Members of `web` wait so long for a lost host.
+/// The `replace_after` of `web`.
 const PATIENCE: Millis = Millis::seconds(60);
 
 /// A service of three members, each on a host of its own, and a fourth host.
@@ -145,7 +145,7 @@ fn whoever_is_replaced_stays_until_the_new_member_has_caught_up() {
     assert_eq!(retired(&world), BTreeSet::from([old]));
 }
 
-/// A cluster of Redis with a replica too many in each shard; the third one is led from a slot that is to go.
+/// A Redis Cluster with a surplus replica in each shard. The third shard's primary is in a surplus slot.
 fn shrinking() -> World {
     let mut world = World::with_redis(2, [11, 21, 33]);
     let redis = serde_json::json!({ "kind": "redis", "shards": 3, "replicas": 1 });
@@ -153,7 +153,7 @@ fn shrinking() -> World {
     world
 }
 
-/// The slot that is to lead, by a switchover that begins now.
+/// The target slot of the switchover that would start now.
 fn heir(world: &World) -> Option<u32> {
     reconcile::run(&world.state, world.now).into_iter().find_map(|command| match command.what {
         CommandKind::StartOperation { kind: OperationKind::Switchover { to }, .. } => to,

@@ -1,4 +1,4 @@
-//! What the leader hears, and what becomes of it.
+//! Host liveness, as the leader derives it from heartbeats.
 
 use muster_model::plan::FENCING;
 use muster_model::view;
@@ -160,7 +160,7 @@ fn a_host_is_down_for_as_long_as_a_coordinator_saw_it_whoever_led_meanwhile() {
     let mut outages = Outages::default();
     outages.follow(&world.state, Millis::seconds(100));
     outages.follow(&world.state, Millis::seconds(130));
-    // It leads a minute after the host went down, by a clock that is so many seconds ahead of the log.
+    // The term starts a minute after the host went down, on a clock that is `ahead` seconds ahead of the log.
     let began = |ahead: u64| (since.after(Millis::seconds(60 + ahead)), Millis::seconds(160));
     assert_eq!(outages.corrected(&world.state, began(0)), None);
     let corrected = outages.corrected(&world.state, began(1_200)).unwrap();

@@ -1,4 +1,4 @@
-//! A fake etcd for the tests: the list of its members, and how new ones come in.
+//! A fake of etcd's membership API.
 
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Act, MemberPlan, TaskKind};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Its list of members: number, name (empty before the first start), address, without a vote.
+/// The member list: ID, name (empty before the first start), peer URL, and whether it is a learner.
 #[derive(Default)]
 pub struct Locks(Vec<(u64, String, String, bool)>);
 
@@ -26,7 +26,7 @@ impl Locks {
         self.0.iter().map(|row| row.1.clone()).collect()
     }
 
-    /// The first ones are those that formed it.
+    /// Initializes the list with the members that formed the cluster.
     pub fn fill(&mut self, state: &State) {
         let old = state
             .members
@@ -60,7 +60,7 @@ impl Locks {
         TaskOutcome::Done { answer: json!({ "members": members }).to_string() }
     }
 
-    /// A member that runs has told its name.
+    /// Records the name of a running member, and returns whether it is a learner.
     pub fn learns(&mut self, member: &MemberPlan) -> bool {
         let url = url(&member.addresses);
         let row = self.0.iter_mut().find(|row| row.2 == url);

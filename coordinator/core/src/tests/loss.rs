@@ -1,4 +1,4 @@
-//! Lost hosts: what is replaced, what waits, and the brake.
+//! Lost hosts: what is replaced, what waits, and the mass-failure hold.
 
 use super::*;
 use crate::facts::brake;

@@ -1,4 +1,4 @@
-//! A member whose data directory is empty: what waits for it makes way for its replacement, which takes nothing away.
+//! Members that have lost their data: operations that wait for one yield to its replacement.
 
 use muster_model::view::{OperationState, Scheduling};
 
@@ -66,7 +66,7 @@ fn others_that_do_not_serve_may_be_waiting_for_the_new_one() {
     assert_eq!(refusal(&world), None);
 }
 
-/// Its stop was never confirmed, and a cluster that stopped as a whole waited for that.
+/// A cold start waits until the stops of outgoing members are confirmed too.
 #[test]
 fn a_member_that_runs_on_until_a_new_one_serves_is_stopped_and_started_like_others() {
     let mut world = World::new(4);

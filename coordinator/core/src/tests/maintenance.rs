@@ -76,7 +76,7 @@ fn what_the_platform_moved_is_no_choice_of_the_operator() {
     assert!(moves.len() == 1 && moves[0].actor == "muster", "{moves:?}");
 }
 
-/// The host that was being emptied gave it back at once, for ever.
+/// A draining host must not hand the role back to the host that is entering maintenance.
 #[test]
 fn a_leading_role_does_not_go_to_and_fro_between_hosts_that_are_both_left() {
     let service = name("pg-main");
@@ -220,7 +220,7 @@ fn a_leader_that_its_engine_replaces_by_itself_is_not_waited_for() {
     }
     world.state.members.get_mut(etcd).unwrap().observed.as_mut().unwrap().role = Some("leader".to_owned());
     assert_eq!(maintenance_waits(&world.state, &host_id(number), false, world.now), [""; 0]);
-    // The database's own is, also while nobody can take it.
+    // The database's primary role does block maintenance, even if no member can take it.
     let database = world
         .state
         .members

@@ -1,4 +1,4 @@
-//! What goes on by itself once what it waited for has come: a corrected image, another host, room, a network nobody is in.
+//! Automatic recovery once an obstacle is gone: a corrected image, a new host, free capacity, or an unused network.
 
 use muster_model::view::{OperationState, Scheduling};
 
@@ -53,7 +53,7 @@ fn a_corrected_image_is_taken_by_the_member_that_the_bad_one_broke() {
     }
 }
 
-/// The first member with the right image waited for the others, and they for their turn.
+/// A rolling update would deadlock: the first corrected member waits for the others.
 #[test]
 fn a_new_service_whose_image_was_mistyped_comes_up_by_itself_with_the_right_one() {
     let kinds = [
@@ -88,12 +88,12 @@ fn a_new_service_whose_image_was_mistyped_comes_up_by_itself_with_the_right_one(
     }
 }
 
-/// Its agent kept the old container, so that it seemed to need nothing.
+/// Its agent kept the old container, so the member appears healthy.
 #[test]
 fn a_corrected_image_is_taken_by_the_member_that_serves_on_because_there_was_none() {
     let mut world = World::with_postgres();
     world.apply_spec(&image("nowhere", serde_json::json!({})));
-    // No agent has a part in it yet.
+    // Run only the leader, without the agents.
     let lead = |world: &mut World| {
         for _ in 0..10 {
             world.lead();
@@ -208,7 +208,7 @@ fn hosts_that_were_down_before_somebody_leads_are_doubted() {
     assert_eq!(doubted.hosts[&host_id(1)].since, world.state.hosts[&host_id(1)].since);
 }
 
-/// A leader whose clock was two minutes ahead took the guard from a server of NATS that had not answered for a moment.
+/// Otherwise a new leader whose clock is ahead would skip the guard of a member that was only briefly unresponsive.
 #[test]
 fn members_have_been_as_they_are_for_no_longer_than_somebody_has_led() {
     let world = World::with_postgres();
@@ -245,7 +245,7 @@ fn another_spec_wakes_an_update_that_waits_and_answers_no_question_of_its_kind()
     let [command] = &woken(&before, &world.state, world.now)[..] else { panic!("one update waits") };
     world.command(command).unwrap();
     assert!(!is_paused(&world.state));
-    // The same, while its kind asks what only an operator knows.
+    // The same while a procedure waits for confirmation.
     let mut asking = before;
     let operation = asking.operations.values_mut().find(|op| op.outcome.is_none()).unwrap();
     let then = Box::new(operation.step.clone());
@@ -301,7 +301,7 @@ fn a_deadline_that_passed_while_nobody_led_speaks_against_nothing() {
         !all_ready(s) && running.any(|op| matches!(op.step, Step::Settle { .. }) && op.deadline.is_some())
     };
     world.run_until("a member comes up", comes_up);
-    // All power was lost; whoever leads now knows only what was said before.
+    // After a full outage, the new leader has only outdated reports.
     world.now = world.now.after(Millis::seconds(1_200));
     world.lead();
     assert!(!is_paused(&world.state));
@@ -357,7 +357,7 @@ fn one_replacement_that_was_cancelled_keeps_no_other_member_on_a_host_that_is_em
     assert_ne!(after[&2].0, before[1].0);
 }
 
-/// An arbitrator's update once waited for a member, whose own newest revision waited for that update.
+/// Otherwise a child's update could wait for a member whose own update waits for the child's.
 #[test]
 fn an_update_that_is_held_up_gives_way_to_one_that_comes_first() {
     let mut world = World::with_postgres();
@@ -392,7 +392,7 @@ fn an_update_that_is_held_up_gives_way_to_one_that_comes_first() {
     assert!(ends(&look(&world)), "{:#?}", look(&world));
 }
 
-/// An arbitrator's update once waited for a member with a bad image, and had `muster service update` of that one refused.
+/// Otherwise a child's update could wait for a member with a bad image, and block the update that fixes it.
 #[test]
 fn what_comes_after_an_update_that_was_stopped_does_not_begin() {
     let mut world = World::with_postgres();
@@ -440,8 +440,8 @@ fn the_status_tells_of_an_update_that_was_stopped_while_it_has_something_left() 
     assert_eq!(told(&world.state), 0);
 }
 
-/// Members that wait for something new and have not served for a minute: of a service, of a part of it with
-/// two members, and of one with a single member, which is told.
+/// A service and two children, whose members have pending renderings and have not served for a minute. Also returns the
+/// member of the single-member child.
 fn waiting() -> (World, MemberId) {
     let app = |replicas: u32| serde_json::json!({ "kind": "app", "image": "web:1", "replicas": replicas });
     let mut world = world_of(1, serde_json::json!({ "shop": app(1), "lone": app(1), "pair": app(2) }));

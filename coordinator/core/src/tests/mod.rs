@@ -1,4 +1,4 @@
-//! Tests of the core as a whole: a platform in memory, with agents that do at once what their plan says.
+//! Tests of the whole core, on an in-memory platform whose fake agents apply their plans immediately.
 
 mod adopting;
 mod app_changes;
@@ -126,45 +126,44 @@ use crate::state::format::BASE_FORMAT;
 use crate::state::{Liveness, NeedsOperator, Operation, State, Step, downgrade};
 use crate::{plan, reconcile};
 
-/// A platform whose agents do everything at once.
+/// An in-memory platform with fake agents.
 pub struct World {
     pub state: State,
     pub now: Timestamp,
-    /// The member that leads, by service.
+    /// The primary of each service.
     pub leaders: BTreeMap<Name, MemberId>,
     /// Members with this in their image never become ready.
     pub bad_image: String,
-    /// No host has such an image: no container is made of it.
+    /// No host has the bad image, so its containers cannot be created.
     pub lacks_bad_image: bool,
-    /// Such an image has another program, which says nothing, and no member becomes ready as long as one of
-    /// its service is to run with it.
+    /// Members with the bad image report nothing, and keep all other members of their service from becoming ready.
     pub needs_all: bool,
     /// Hosts whose agents are silent.
     pub silent: BTreeSet<HostId>,
-    /// Answer to the next switchover tasks instead of doing them.
+    /// If set, switchover tasks are refused with this message.
     pub refuse_switch: Option<String>,
-    /// The first member that is to be stopped gets the leading role at that moment.
+    /// The first member to be stopped becomes the primary just before its stop.
     pub usurper: bool,
-    /// How often agents have released a member.
+    /// How often agents have released each member's leader lock.
     pub released: BTreeMap<MemberId, u32>,
-    /// Every member of the database says that a parameter waits for a restart.
+    /// All database members report a parameter with a pending restart.
     pub asks_for_restart: bool,
-    /// What the database's members say of their version: those of the first revision, the others.
+    /// The versions that database members report: with the first revision, and with later ones.
     pub versions: (String, String),
-    /// Agents do not stop a leader.
+    /// Agents refuse to stop a primary.
     pub guards_lead: bool,
-    /// No guard of the database's members holds.
+    /// The stop guards of all database members fail.
     pub refusing: bool,
-    /// Who is not stopped serves nothing any more.
+    /// A member whose stop is refused is no longer ready.
     pub hangs: bool,
     /// Every change of a container: member and time.
     pub restarts: Vec<(MemberId, Timestamp)>,
     /// Members whose data directories are empty although they had data.
     pub emptied: BTreeSet<MemberId>,
-    /// At this entry nothing was found; a test that writes to the state itself takes it away.
+    /// The log index at which the reconcilers last proposed nothing. Reset it after changing `state` directly.
     pub settled: Option<LogIndex>,
     running: BTreeMap<MemberId, (String, u64)>,
-    /// The list that etcd keeps of its members.
+    /// etcd's member list.
     pub locks: locks::Locks,
     /// If present, commands are proposed as for a group with coordinators of 0.1, and are collected here.
     pub downgraded: Option<Vec<Command>>,
@@ -194,7 +193,7 @@ pub fn spec(services: serde_json::Value) -> Arc<PlatformSpec> {
     Arc::new(crate::kinds::golden::platform_of(services))
 }
 
-/// Three members of PostgreSQL with everything that belongs to them.
+/// A three-member PostgreSQL service.
 pub fn postgres() -> serde_json::Value {
     serde_json::json!({ "pg-main": { "kind": "postgres" } })
 }
@@ -374,7 +373,7 @@ impl World {
         }));
     }
 
-    /// The agent's packet filter is as its plan says.
+    /// Reports that the host's firewall blocks the fenced addresses in its plan.
     fn refuse(&mut self, host: &HostId, plan: &HostPlan) {
         let row = &self.state.hosts[host];
         if row.facts.shut_out == plan.network.shut_out {
@@ -517,7 +516,7 @@ impl World {
         self.refusing && member.slot.service.as_str() == "pg-main" && member.asked().is_some()
     }
 
-    /// Its agent does not stop it: what ran goes on.
+    /// The status of a member whose agent refuses to stop its old container.
     fn refuses(&self, member: &muster_model::plan::MemberPlan, ran: (String, u64)) -> Observed {
         let before = self.state.members[&member.member].observed.clone().unwrap();
         Observed {
@@ -530,7 +529,7 @@ impl World {
         }
     }
 
-    /// Leader and agents until `until` holds; the clock goes on by 500 ms a round.
+    /// Runs the leader and the agents until `until` holds. Each round advances the clock by 500 ms.
     pub fn run_until(&mut self, what: &str, until: impl Fn(&State) -> bool) {
         for _ in 0..2_000 {
             if until(&self.state) {
@@ -548,7 +547,6 @@ impl World {
         self.now = self.now.after(Millis(500));
     }
 
-    /// Runs for a while.
     pub fn run_for(&mut self, span: Millis) {
         let end = self.now.after(span);
         while self.now < end {
@@ -557,7 +555,7 @@ impl World {
         }
     }
 
-    /// Three hosts with a database on which nothing is left to do.
+    /// Three hosts with a converged PostgreSQL service.
     pub fn with_postgres() -> Self {
         let mut world = Self::new(3);
         world.apply_spec(&spec(postgres()));
@@ -566,7 +564,7 @@ impl World {
         world
     }
 
-    /// Three shards of a Redis Cluster, seen as they are when all is well and these slots lead.
+    /// A healthy Redis Cluster of three shards, with its primaries in these slots.
     pub fn with_redis(replicas: usize, masters: [u32; 3]) -> Self {
         let mut world = Self::new(3);
         let redis = serde_json::json!({ "kind": "redis", "shards": 3, "replicas": replicas });

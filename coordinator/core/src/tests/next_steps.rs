@@ -1,17 +1,17 @@
-//! The next step of an operation on one given state: who is taken, who is waited for, and what is told.
+//! An operation's next step on a fixed state: which member it stops, what it waits for, and its status.
 
 use super::*;
 use crate::state::command::{Act, Advance};
 use crate::state::{Member, OperationKind};
 
-/// Every member once.
+/// A rolling restart of all members.
 pub const RESTART: OperationKind = OperationKind::Restart { slot: None };
 
 fn app(image: &str, replicas: usize) -> Arc<PlatformSpec> {
     spec(serde_json::json!({ "web": { "kind": "app", "image": image, "replicas": replicas } }))
 }
 
-/// One service, each member on a host of its own, with nothing left to do.
+/// A converged app with one member on each host.
 pub fn web(replicas: usize) -> World {
     let mut world = World::new(replicas);
     world.apply_spec(&app("demo/web:1", replicas));
@@ -25,7 +25,7 @@ pub fn start(world: &mut World, service: &str, kind: OperationKind) -> Operation
     world.must(what).operation.expect("it starts one")
 }
 
-/// Starts one that waits already until the member in a slot serves again.
+/// Starts an operation in the step that waits for this slot's member to become ready.
 fn settles(world: &mut World, kind: OperationKind, slot: u32) {
     let id = start(world, "web", kind);
     let (member, _) = world.state.members_of(&name("web"))[&slot];
@@ -37,29 +37,29 @@ fn row<'a>(world: &'a mut World, slot: &str) -> &'a mut Member {
     world.state.members.values_mut().find(|row| row.slot.to_string() == slot).expect("it is placed")
 }
 
-/// What its agent said last.
+/// The member's last observed status.
 pub fn seen<'a>(world: &'a mut World, slot: &str) -> &'a mut Observed {
     row(world, slot).observed.as_mut().expect("it was seen")
 }
 
-/// A newer revision of it waits for its turn.
+/// Gives the member a pending rendering.
 fn renew(world: &mut World, slot: &str) {
     let row = row(world, slot);
     row.pending = row.rendering.clone();
 }
 
-/// Its container has ended.
+/// Marks the member's container as exited.
 fn fail(world: &mut World, slot: &str) {
     let seen = seen(world, slot);
     (seen.running, seen.ready) = (false, false);
 }
 
-/// It is to go by an earlier order, and its agent leaves it alone.
+/// Marks the member as having a pending stop that its agent refuses.
 fn refuse(world: &mut World, slot: &str) {
     seen(world, slot).refused = "another member leads".to_owned();
 }
 
-/// What the one operation does next; absent = nothing.
+/// The running operation's next step, if any.
 pub fn next(world: &World) -> Option<Advance> {
     reconcile::run(&world.state, world.now).into_iter().find_map(|command| match command.what {
         CommandKind::Advance(next) => Some(*next),
@@ -71,12 +71,12 @@ fn told(world: &World) -> String {
     next(world).expect("it has something to tell").status.to_string()
 }
 
-/// A member is stopped, or ordered to be.
+/// Whether the next step stops a member.
 fn takes(world: &World) -> bool {
     matches!(next(world).and_then(|next| next.step), Some(Step::Settle { .. }))
 }
 
-/// The leading role is to move.
+/// Whether the next step is a switchover.
 fn switches(world: &World) -> bool {
     matches!(next(world).and_then(|next| next.step), Some(Step::Switching { .. }))
 }
@@ -135,7 +135,7 @@ fn of_several_that_are_not_ready_one_is_taken_only_if_it_surely_does_not_serve()
     assert!(takes(&world));
 }
 
-/// Until it is gone no other member may be taken. Slot 1 leads.
+/// No other member may be stopped while that stop is pending. Slot 1 is the primary.
 #[test]
 fn a_leader_that_is_to_go_already_gives_its_role_away_first() {
     let mut world = World::with_postgres();
@@ -206,7 +206,7 @@ fn a_restart_that_goes_wrong_is_no_update() {
     assert!(!takes(&world));
 }
 
-/// Its agent cannot make the container that it was updated to.
+/// Its agent cannot create the updated container.
 #[test]
 fn a_member_that_serves_as_before_is_not_stopped_while_another_one_does_not_serve() {
     let mut world = web(3);
@@ -268,7 +268,7 @@ fn of_two_that_are_to_go_already_neither_gets_another_order() {
     assert_eq!(told(&world), "web/2 cannot be stopped: guard `another member leads` failed");
 }
 
-/// The first server has another image, and waits for more like it; two hosts of five are down.
+/// The first server has a new image, and waits for peers with the same one. Two of five hosts are down.
 #[test]
 fn who_is_stopped_on_purpose_still_waits_for_an_order_that_stands_for_another() {
     let mut world =

@@ -9,7 +9,7 @@ use crate::state::{OPERATIONS_KEPT, OperationKind, Outcome};
 
 const RESTART: OperationKind = OperationKind::Restart { slot: None };
 
-/// Two services of one member each, with nothing left to do.
+/// Two converged services of one member each.
 fn two_services() -> World {
     let mut world = World::new(1);
     let app = serde_json::json!({ "kind": "app", "image": "demo/web:1" });
@@ -34,7 +34,7 @@ fn same(world: &World, id: OperationId) -> Advance {
     Turn { state: &world.state, id, operation, now: world.now }.same()
 }
 
-/// The next step of an operation: the same, but for one change.
+/// Applies an advance with only this change.
 fn advance(world: &mut World, id: OperationId, change: impl FnOnce(Advance) -> Advance) {
     let next = change(same(world, id));
     world.must(CommandKind::Advance(Box::new(next)));
@@ -64,7 +64,7 @@ fn a_step_is_refused_once_its_operation_has_moved_on_or_ended() {
     };
     let before = same(&world, id);
     advance(&mut world, id, |next| next);
-    // The service is seen as it is now: only the operation went on.
+    // The service's fence is current; only the operation's epoch is stale.
     let late = Advance { seen: world.state.fence(&name("one")), ..before };
     refused(&mut world, late);
     end(&mut world, id);

@@ -178,7 +178,7 @@ fn a_restart_takes_every_member_once_the_leader_last() {
 #[test]
 fn a_restart_that_is_told_to_go_on_does_not_end_before_its_member_is_back() {
     let mut world = World::with_postgres();
-    // Its agent does nothing that it is told.
+    // The member's agent ignores its plan.
     world.silent.insert(world.state.members_of(&name("pg-main"))[&2].1.host.clone());
     let kind = OperationKind::Restart { slot: Some(2) };
     let id = world
@@ -253,7 +253,7 @@ fn a_restart_that_the_engine_asks_for_is_done_once_for_each_revision() {
     let mut world = World::with_postgres();
     world.asks_for_restart = true;
     world.run_for(Millis::seconds(120));
-    // Each member once: replicas first, and the leader after it gave its role away. It never helps here.
+    // Each member restarts once, the primary last and after a switchover, although the pending restart never clears.
     let restarts =
         world.state.operations.values().filter(|op| matches!(op.kind, OperationKind::Restart { .. }));
     assert_eq!(restarts.count(), 3);
@@ -266,7 +266,7 @@ fn an_update_to_another_major_version_stops_after_the_first_member() {
     let mut world = World::with_postgres();
     world.versions = ("15.20".to_owned(), "16.1".to_owned());
     world.run_for(Millis::seconds(5));
-    // The tag says nothing about it.
+    // The tag does not reveal the major version.
     world.apply_spec(&image("newest"));
     world.run_until("paused", |s| s.operations.values().any(|op| op.needs_operator.is_some()));
     let reason = world.operation(1).needs_operator.clone().unwrap().reason;

@@ -1,4 +1,4 @@
-//! Where slots go that must keep apart: every combination of hosts, shards and replicas that has a placement gets one.
+//! Placement with anti-affinity: the scheduler solves every solvable combination of hosts, shards and replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ fn cluster(hosts: usize, shards: usize, replicas: usize) -> World {
     world
 }
 
-/// Its slots by host.
+/// The cluster's slots by host.
 fn placed(hosts: usize, shards: usize, replicas: usize) -> BTreeMap<String, Vec<u32>> {
     let world = cluster(hosts, shards, replicas);
     let mut found: BTreeMap<String, Vec<u32>> = BTreeMap::new();
@@ -113,7 +113,7 @@ fn all_on_the_other_host(code: &str, text: &str) {
     );
 }
 
-/// What it takes on its host is free by the time that the new one comes there.
+/// The old member's resources are free by the time its replacement is placed.
 #[test]
 fn whoever_is_replaced_takes_no_room_from_the_new_one_unless_it_runs_on() {
     let mut world = World::new(1);

@@ -111,7 +111,7 @@ fn what_all_plans_share_outdates_those_that_hold_it() {
         state.hosts.get_mut(&host_id(2)).unwrap().address = one;
     };
     assert_eq!(outdated_by(swapped), [1, 2, 3]);
-    // Of a host that is nobody's peer, so that only the networks tell of it.
+    // The block's host is not a mesh peer, so only the plans' networks change.
     let block = |state: &mut State| {
         state.blocks.get_mut(&name("dbnet")).unwrap().give("172.31.10.240/28".parse().unwrap(), host_id(9));
     };

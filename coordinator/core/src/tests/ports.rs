@@ -1,4 +1,4 @@
-//! Ports of the hosts that two want are refused with both places named.
+//! Conflicts between host ports are refused, naming both uses.
 
 use muster_model::view::{CoordinatorView, Diagnostic};
 use muster_spec::{Parsed, parse};
@@ -7,7 +7,7 @@ use super::*;
 use crate::placement::ports;
 use crate::query::dry_run;
 
-/// A service that publishes `port` on its line 8; `more` stands below it.
+/// A service that publishes `port`. `more` adds fields to the port's entry.
 fn publishing(service: &str, port: &str, more: &str) -> String {
     format!(
         "  {service}:\n    kind: app\n    image: a:1\n    ports:\n      - port: 7\n        audience: public\n{more}        publish: {port}\n"

@@ -1,4 +1,4 @@
-//! The machinery of procedures: stored progress, answers by label, parked members, the way back into an operation.
+//! Running procedures: stored progress, task results by label, parked members, and resuming the interrupted operation.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ fn cache() -> serde_json::Value {
     serde_json::json!({ "cache": { "kind": "app", "image": "cache:1", "replicas": 2 } })
 }
 
-/// Two members of an `app`, which has no procedures of its own, and one operation that is one.
+/// A two-member app with a running procedure. The tests supply its steps, because apps have no procedures.
 fn with_procedure() -> (World, OperationId) {
     let mut world = World::new(3);
     world.apply_spec(&spec(cache()));
@@ -43,14 +43,14 @@ fn with_procedure() -> (World, OperationId) {
     (world, id)
 }
 
-/// What the operation does if the procedure's kind says this.
+/// The operation's advance for this procedure step.
 fn next(world: &World, id: OperationId, step: ProcedureStep) -> Option<Advance> {
     let operation = &world.state.operations[&id];
     let turn = Turn { state: &world.state, id, operation, now: world.now };
     step_of(&turn, step, operation.procedure.as_deref().cloned().unwrap_or_default())
 }
 
-/// The same, applied.
+/// Applies that advance, and returns whether there was one.
 fn play(world: &mut World, id: OperationId, step: ProcedureStep) -> bool {
     let Some(advance) = next(world, id, step) else { return false };
     world.must(CommandKind::Advance(Box::new(advance)));
@@ -86,7 +86,7 @@ fn members_that_it_stops_stay_stopped_until_it_starts_them() {
     let members: Vec<MemberId> = world.state.members.keys().copied().collect();
     assert!(play(&mut world, id, ProcedureStep::Stop(members.clone())));
     assert!(world.state.members.values().all(|m| m.parked && !m.started));
-    // The usual start does not undo it.
+    // The `start` reconciler leaves parked members stopped.
     let starts = crate::reconcile::run(&world.state, world.now)
         .iter()
         .any(|command| format!("{:?}", command.what).contains("Start {"));
@@ -96,7 +96,7 @@ fn members_that_it_stops_stay_stopped_until_it_starts_them() {
     assert!(!world.state.members[&members[1]].started);
     assert!(play(&mut world, id, ProcedureStep::Done(test_reason("up"))));
     assert_eq!(operation(&world.state, id).state(), OperationState::Done);
-    // What it left stopped is free again.
+    // The end of the procedure unparks its members.
     assert!(world.state.members.values().all(|m| !m.parked));
     world.run_until("both run", |state| state.members.values().all(|m| m.started));
 }
@@ -126,7 +126,7 @@ fn what_it_stopped_is_free_when_it_gives_way_to_the_operation_that_it_interrupte
     let (mut world, id) = with_procedure();
     let members: Vec<MemberId> = world.state.members.keys().copied().collect();
     assert!(play(&mut world, id, ProcedureStep::Stop(members)));
-    // As if it had begun in the middle of an update.
+    // Simulate a procedure that interrupted an update.
     let mut interrupted = operation(&world.state, id).clone();
     interrupted.kind = OperationKind::Update;
     world.state.operations.insert(id, interrupted);
@@ -156,7 +156,7 @@ fn an_answer_comes_back_under_its_label_and_one_that_never_comes_is_not_known() 
     assert!(play(&mut world, id, asked));
     assert_eq!(operation(&world.state, id).procedure.as_ref().unwrap().asked.as_deref(), Some("space"));
     assert_eq!(world.state.tasks.len(), 1);
-    // No answer: the leader waits, and then takes it as not known. The app's kind says that it is done.
+    // Without a result, the task times out with an unknown outcome. The app's kind then ends the procedure.
     world.lead();
     assert!(operation(&world.state, id).outcome.is_none());
     assert_eq!(operation(&world.state, id).status, test_reason("checking"), "the label is not shown");
@@ -291,7 +291,7 @@ fn an_answer_that_came_is_kept_while_the_next_thing_is_waited_for() {
     assert_eq!(waits.procedure.as_deref(), Some(&progress));
 }
 
-/// A host was lost while volumes were read, and an operator was asked once the time of that was over.
+/// A stop that inherited the previous task's deadline would pause the operation too early.
 #[test]
 fn members_that_are_to_stop_have_more_time_than_the_answer_before() {
     let (mut world, id) = with_procedure();

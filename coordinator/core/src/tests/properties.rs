@@ -1,5 +1,5 @@
-//! What is stored and what agents report, of any content: an entry of the log that cannot be meant is answered and never
-//! stops a coordinator, a snapshot is read or refused, and an engine's answer is read or not understood.
+//! Property tests: arbitrary log entries, snapshots and probe responses are accepted or rejected, and never crash a
+//! coordinator.
 
 use crate::tests::Observed;
 use std::path::Path;
@@ -27,13 +27,13 @@ fn fixture(name: &str) -> Vec<u8> {
     std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(name)).unwrap()
 }
 
-/// Entries that were stored once.
+/// The log entries of the format 1 fixture.
 fn entries() -> Vec<Vec<u8>> {
     let lines = fixture("commands-1.jsonl");
     lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).map(<[u8]>::to_vec).collect()
 }
 
-/// As a coordinator does with an entry that was agreed on: the same on two of them.
+/// Applies a committed entry to two copies of the state, and checks that they agree.
 fn apply_entry(state: &State, bytes: &[u8]) {
     let Ok(command) = decode_command(bytes) else { return };
     assert_eq!(decode_command(&encode_command(&command)).unwrap(), command);
@@ -69,7 +69,7 @@ fn a_state_of_any_content_is_read_or_refused() {
     target.replay(read_state);
 }
 
-/// Services of every kind, as the examples write them and with few words.
+/// The services of the examples, and a minimal one of each kind.
 fn services() -> Vec<(Name, muster_model::spec::ServiceSpec)> {
     let mut found = Vec::new();
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/examples");
@@ -153,7 +153,7 @@ fn an_engine_answers_what_it_likes() {
         let kind = kinds::kind(spec.kind.as_str()).expect("a kind of ours");
         let seen = kind.interpret(&spec, &status);
         assert_eq!(kind.interpret(&spec, &status), seen);
-        // What it says goes into the log and must be read there.
+        // The status is stored in the log, so it must survive serialization.
         let json = serde_json::to_vec(&seen).unwrap();
         assert_eq!(serde_json::from_slice::<Observed>(&json).unwrap(), seen);
     });

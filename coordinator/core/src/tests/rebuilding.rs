@@ -1,4 +1,4 @@
-//! After all coordinators and their disks were lost: the state out of what the agents kept, and nothing is started again.
+//! Rebuilding the state from the agents' recovery copies after all coordinators are lost, without restarting members.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ fn plans(state: &State) -> BTreeMap<HostId, HostPlan> {
 
 fn kept(state: &State) -> StateCopy {
     let keepsake = StateCopy::of(state).unwrap();
-    // As it is packed now, and as the first version wrote it.
+    // Both the compressed form and the first, uncompressed one.
     let plain = serde_json::to_vec(&keepsake).unwrap();
     assert!(!String::from_utf8(plain.clone()).unwrap().contains("value of "), "a secret's value is in it");
     let read = StateCopy::decode(&keepsake.encode()).unwrap();
@@ -25,7 +25,7 @@ fn kept(state: &State) -> StateCopy {
     read
 }
 
-/// Another control plane begins with what was rebuilt; nobody has joined it yet.
+/// Starts a new control plane from the rebuilt state. No host has rejoined yet.
 fn begin_anew(world: &mut World, rebuilt: State, lost: &BTreeSet<HostId>) {
     world.state = rebuilt;
     for host in world.state.hosts.values_mut() {
@@ -54,7 +54,7 @@ fn the_same_members_run_on_under_the_same_plans_and_can_be_changed_again() {
     let rebuilt = kept(&world.state).rebuild(&old);
     assert_eq!(rebuilt.notes, Vec::<String>::new());
     begin_anew(&mut world, rebuilt.state, &BTreeSet::new());
-    // Nobody has joined for longer than a lost host is waited for: all may run, none is taken for lost.
+    // Hosts that have not rejoined may still run their members, so none is replaced even after `replace_after`.
     world.run_for(Millis::seconds(1_800));
     assert_eq!(world.state.members.keys().collect::<Vec<_>>(), before.members.keys().collect::<Vec<_>>());
     join_again(&mut world, 1);
@@ -129,13 +129,13 @@ fn plans_and_what_was_kept_may_be_of_different_ages() {
             world.state.members.iter().find(|(_, m)| m.slot.to_string() == "pg-main-proxy/1").unwrap();
         (*id, row.host.clone())
     };
-    // Known, but the host was never told.
+    // A member that is in the copy, but not in its host's plan.
     let mut untold = old_plans.clone();
     untold.get_mut(&host).unwrap().members.retain(|member| member.member != lost);
     let rebuilt = older.clone().rebuild(&untold);
     assert!(!rebuilt.state.members.contains_key(&lost), "{:?}", rebuilt.notes);
     assert!(rebuilt.notes[0].contains("never received pg-main-proxy/1"), "{:?}", rebuilt.notes);
-    // Told, but not known yet.
+    // A member that is in its host's plan, but not in the copy.
     let mut unknown = older.clone();
     unknown.state.members.remove(lost);
     let rebuilt = unknown.rebuild(&old_plans);
@@ -147,7 +147,7 @@ fn plans_and_what_was_kept_may_be_of_different_ages() {
         "{:?}",
         rebuilt.state.check()
     );
-    // Not known, and its slot is another one's: it is left to the inventory.
+    // The same, with its slot taken by another member: it is left to the inventory.
     let mut other = older.clone();
     let mut row = other.state.members.remove(lost).unwrap();
     row.host = host_id(1 + usize::from(host == host_id(1)));
@@ -156,7 +156,7 @@ fn plans_and_what_was_kept_may_be_of_different_ages() {
     let rebuilt = other.rebuild(&old_plans);
     assert!(!rebuilt.state.members.contains_key(&lost));
     assert!(rebuilt.notes.iter().any(|note| note.contains("but unknown; it is left")), "{:?}", rebuilt.notes);
-    // A host whose disk is lost too: its members are known, what they were made of is found out anew.
+    // A host that has lost its plan keeps its members, which are rendered again.
     let first = id(&world, "pg-main/1");
     let gone = world.state.members[&first].host.clone();
     let without: BTreeMap<_, _> = old_plans.into_iter().filter(|(host, _)| *host != gone).collect();

@@ -1,4 +1,4 @@
-//! After a recovery: plans that only add, inventories, numbers that are never given out twice.
+//! After a recovery: additive-only plans, inventories, and IDs that are never reused.
 
 use std::collections::BTreeSet;
 
@@ -79,21 +79,21 @@ fn nothing_is_stopped_or_placed_until_the_inventory_is_known() {
     let plan = plan::published(&world.state, &host_id(1)).unwrap();
     assert!(plan.additive_only && plan.generation > old.generation && plan.members == old.members);
 
-    // The word of an agent on a plan of the time before says nothing.
+    // A report under a plan of the previous incarnation is ignored.
     let hash = world.state.members[&id].rendering.as_ref().unwrap().container_hash.clone();
     let mine = || MemberStatus { container_hash: hash.clone(), ..status(id.0, "a/1") };
     assert_eq!(inventories(&world, &report(&world, old.generation, vec![mine()])), []);
-    // A snapshot from before an update: as a whole plan it would have everything made anew, at once or after a crash.
+    // The snapshot predates an update. A complete plan would re-create the newer container, whether it runs or has crashed.
     let told = format!("a/1 (member {id}, of another revision)");
     for state in [ContainerState::Running { since: Timestamp(1) }, ContainerState::Stopped { code: None }] {
         let newer = MemberStatus { container_hash: "newer".to_owned(), state, ..status(id.0, "a/1") };
         let updated = report(&world, plan.generation, vec![newer]);
         assert_eq!(inventories(&world, &updated), [Some(vec![told.clone()])]);
     }
-    // Its host was started again, and the agent has not looked yet.
+    // The host has rebooted, and its agent has not inspected the container yet.
     let unsure = MemberStatus { state: ContainerState::Unknown, ..status(id.0, "a/1") };
     assert_eq!(inventories(&world, &report(&world, plan.generation, vec![unsure])), []);
-    // Something that nobody here knows.
+    // A member that the state does not know.
     let found = report(&world, plan.generation, vec![mine(), status(900, "web/1")]);
     let told = vec!["web/1 (member 900)".to_owned()];
     assert_eq!(inventories(&world, &found), [Some(told.clone())]);
@@ -108,7 +108,7 @@ fn nothing_is_stopped_or_placed_until_the_inventory_is_known() {
     assert!(world.state.members_of(&name("b")).is_empty());
     assert!(plan::published(&world.state, &host_id(1)).unwrap().additive_only);
 
-    // It is gone, or an operator gives it up.
+    // The unknown member is gone, or an operator retires it.
     let clean = report(&world, plan.generation, vec![mine()]);
     assert_eq!(inventories(&world, &clean), [None]);
     world.must(CommandKind::HostInventory { host: host_id(1), found: None });

@@ -6,7 +6,7 @@ use muster_spec::{Parsed, parse};
 use super::*;
 use crate::query::dry_run;
 
-/// One service of each kind that data binds, with members.
+/// A spec with one service of each kind whose data restricts changes.
 const PLACED: &str = "\
 muster: 1
 platform: demo
@@ -43,7 +43,7 @@ fn with_members() -> World {
     world
 }
 
-/// The line of the mark, and the refusal there.
+/// The refusal on the line that ends with `# <-`.
 fn at_mark<'a>(what: &str, yaml: &str, view: &'a PlanView) -> &'a Diagnostic {
     let line = yaml.lines().position(|line| line.ends_with("# <-")).expect("marked") as u64 + 1;
     for one in &view.refusals {
@@ -57,7 +57,7 @@ fn head(rest: &str) -> String {
     format!("muster: 1\nplatform: demo\nservices:\n{rest}")
 }
 
-/// The file of the members with something else in it.
+/// `PLACED` with one substitution.
 fn with(old: &str, new: &str) -> String {
     assert!(PLACED.contains(old), "{old}");
     PLACED.replace(old, new)
@@ -67,7 +67,7 @@ fn service(rest: &str) -> String {
     head(&format!("  x:\n{rest}"))
 }
 
-/// What, the file with its mark, words of the message, words of the remedy.
+/// A description, the marked file, part of the message, and part of the hint.
 type Case = (&'static str, String, &'static str, &'static str);
 
 fn check(world: &World, cases: Vec<Case>) {

@@ -1,9 +1,9 @@
-//! What members are made of: when it is written down, and what reaches one that waits for its turn.
+//! Renderings: when they are stored, and which changes reach a member that awaits its update.
 
 use super::families::{found, world_of};
 use super::*;
 
-/// Does what one reconciler finds.
+/// Applies the commands that one reconciler proposes.
 fn carry_out(world: &mut World, which: &str) {
     for command in found(world, which) {
         world.command(&command).expect("it was decided on this state");

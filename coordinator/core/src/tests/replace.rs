@@ -1,4 +1,4 @@
-//! Members that are replaced on an operator's word, and services that never lose their last spares together.
+//! Replacements that an operator requests, and the rule that services do not lose their redundancy at the same time.
 
 use muster_model::view::{OperationState, Scheduling};
 
@@ -33,7 +33,7 @@ fn a_member_is_replaced_on_another_host_and_its_old_one_is_retired() {
     assert!(all_ready(&world.state));
 }
 
-/// Hosts with three members of a Galera cluster, and one that takes no writes.
+/// A three-member Galera cluster, with the slot and ID of a member that is not the writer.
 fn galera(hosts: usize) -> (World, u32, MemberId) {
     let mut world = World::new(hosts);
     world.apply_spec(&spec(serde_json::json!({ "shop": { "kind": "mariadb" } })));
@@ -183,7 +183,7 @@ fn a_lost_member_that_is_shut_out_is_let_in_again_once_another_one_is_lost_too()
     };
     lose(&mut world, 1);
     assert!(found(&world, "admit").is_empty(), "it is given up");
-    // Later than what would be one outage of both.
+    // Outside the window of the mass-failure hold.
     world.now = world.now.after(Millis::seconds(120));
     lose(&mut world, 2);
     assert_eq!(found(&world, "admit").len(), 1, "it might be needed");
@@ -210,7 +210,6 @@ fn what_would_be_unsafe_is_refused_with_the_reason() {
     assert!(why(&world, "pg-main", others[1], false).contains("is not ready"), "another member is away");
 }
 
-/// Each was refused because of the other one.
 #[test]
 fn two_members_that_are_gone_do_not_hold_up_each_others_replacement() {
     let mut world = World::with_postgres();
@@ -228,7 +227,7 @@ fn two_members_that_are_gone_do_not_hold_up_each_others_replacement() {
     }
 }
 
-/// Its agent may only start anew, and the member runs on: with it the last copy in service would be taken away.
+/// The agent may only be restarting while its member still runs as the last working replica.
 #[test]
 fn a_silent_host_is_no_reason_to_take_a_copy_away_while_another_one_does_not_serve() {
     let mut world = World::with_postgres();

@@ -1,4 +1,4 @@
-//! Single steps of a replacement or a restart: what is ordered, who looks first, and when it is done.
+//! The steps of a replacement or restart: its orders, its guard checks, and when it is done.
 
 use muster_model::plan::{Ask, Guard, Predicate, Probe};
 
@@ -15,14 +15,14 @@ muster_model::reasons! {
     "test-guard-failed" fn guard_failed() [RemovalGuardFailed] => "any wording";
 }
 
-/// The member in slot 1 is away already, and another one has its place.
+/// A replacement that has already retired the old member of slot 1 and placed the new one.
 fn refilled(world: &mut World) -> OperationId {
     let id = start(world, "web", REPLACE);
     world.state.operations.get_mut(&id).expect("it runs").todo.clear();
     id
 }
 
-/// The same, after it asked an operator.
+/// Such a replacement, paused for an operator.
 fn asked() -> World {
     let mut world = web(2);
     let id = refilled(&mut world);
@@ -50,7 +50,7 @@ fn a_stop_is_waited_for_unless_the_host_is_down_and_said_to_be_lost() {
     }
 }
 
-/// Two members, neither of which is stopped without a look at the other.
+/// Two members with stop guards.
 fn guarded() -> World {
     let mut world = web(2);
     let guard = Guard {
@@ -90,7 +90,7 @@ fn an_agent_looks_whether_a_member_may_go_only_while_that_one_serves() {
     assert!(goes.task.is_none() && !goes.acts.is_empty(), "{goes:?}");
 }
 
-/// Nothing is ever formed of its members, and one that only ran counted as if it had a part in that.
+/// An app never forms a cluster, so the exception for services that are still bootstrapping must not apply.
 #[test]
 fn a_replacement_is_done_when_the_new_member_serves_and_not_when_it_runs() {
     let volumes = serde_json::json!([{ "name": "data", "path": "/data" }]);
@@ -107,7 +107,7 @@ fn a_replacement_is_done_when_the_new_member_serves_and_not_when_it_runs() {
     assert_eq!(asked.reason.text(), "waiting for web/1 on vps-1: not ready");
 }
 
-/// It may serve only once others do, and their own work waits until this operation has ended.
+/// The member may become ready only through a bootstrap that waits for this operation to end.
 #[test]
 fn a_replacement_in_a_service_that_is_still_being_made_is_done_when_the_new_member_runs() {
     let mut world = world_of(1, serde_json::json!({ "web": { "kind": "redis", "mode": "single" } }));

@@ -1,4 +1,4 @@
-//! Operations that asked an operator: which of them go on by themselves, and once what has come.
+//! Paused operations: which resume automatically, and when.
 
 use super::next_steps::{RESTART, next, seen, start, web};
 use super::*;
@@ -15,14 +15,14 @@ fn operation(world: &mut World, id: OperationId) -> &mut Operation {
     world.state.operations.get_mut(&id).expect("it runs")
 }
 
-/// In this step it has asked an operator, for this reason.
+/// Pauses the operation in this step, with this reason.
 fn asked(world: &mut World, id: OperationId, step: Step, reason: Reason) {
     let operation = operation(world, id);
     operation.step = step;
     operation.needs_operator = Some(paused(reason));
 }
 
-/// The step that it goes on with; absent = it waits.
+/// The step with which the operation resumes, if it does.
 fn goes_on(world: &World) -> Option<Step> {
     next(world).and_then(|next| next.step)
 }
@@ -87,7 +87,7 @@ fn an_update_that_missed_no_host_waits_for_an_operators_word_although_every_memb
     assert_eq!(goes_on(&world), None);
 }
 
-/// An earlier order to start web/2 anew stands, and its agent refuses to stop it. Returns what it is to run.
+/// Gives web/2 a pending restart that its agent refuses. Returns the hash of the container that it should run.
 fn refuse(world: &mut World) -> String {
     let other = seen(world, "web/2");
     other.refused = "it is needed".to_owned();
@@ -136,7 +136,8 @@ fn a_replacement_has_not_come_before_the_old_member_was_taken_away() {
     assert_eq!(goes_on(&world), Some(Step::Choose));
 }
 
-/// A procedure waits for pg-main-etcd/2, which is "starting" now. What it asked an operator, once its time was up or by itself.
+/// Pauses a procedure that waits for pg-main-etcd/2, which is "starting": after a timeout if `late`, otherwise at its kind's
+/// request.
 fn asks_on(reason: impl Fn(&str) -> Reason, late: bool) -> Option<(String, Option<String>)> {
     let mut world = World::with_postgres();
     let (why, arguments) = (String::new(), BTreeMap::new());

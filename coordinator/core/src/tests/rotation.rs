@@ -1,4 +1,4 @@
-//! New passwords: which, in what order, and what stays of the old ones.
+//! Password rotation: which secrets change, in what order, and how long the old values are kept.
 
 use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
@@ -41,7 +41,7 @@ fn a_users_password_changes_and_the_one_before_is_forgotten() {
     assert!(world.state.secrets.keys().all(|secret| !secret.contains('@')));
     assert_eq!(world.state.secrets[USER].version, 2);
     assert!(world.state.secrets[USER].changed > before.changed);
-    // Plans name secrets, not values: a changed value makes a new plan all the same.
+    // Plans hold only the names of secrets, but a changed value still causes a new plan.
     world.run_until("published", |_| true);
     assert!(counters(&world) > published);
     let log: Vec<&str> = world.operation(id).log.iter().map(|(_, line)| line.as_str()).collect();
@@ -70,7 +70,7 @@ fn all_of_a_service_change_at_once_and_never_twice_by_one_wish() {
         list(&world.state, Some(&name("pg-main"))).iter().map(|one| one.version).collect();
     assert_eq!(versions, [2; 7], "superuser, replication, rewind, restapi, probe, tls, app");
     let OperationKind::Procedure(asked) = world.operation(id).kind.clone() else { panic!() };
-    // The same wish once more, as a leader that had not heard of the end would see it: nothing new is made for it.
+    // A leader that sees the finished procedure again generates no further value.
     assert_eq!(rotate::to_make(&asked, &world.state.secrets), Vec::<String>::new());
 }
 
@@ -88,13 +88,13 @@ fn a_user_who_left_the_file_holds_nothing_up() {
     );
     let refused = rotation_of(&world.state, &name("pg-main"), "app").unwrap_err();
     assert!(refused.contains("no user"), "{refused}");
-    // A login with a password that nobody was given would be tried until an operator came.
+    // Verifying the password of a removed user would fail until the operation paused.
     let id = rotate(&mut world, "");
     assert_eq!(world.await_end(id), OperationState::Done);
     assert_eq!(world.state.secrets[USER].version, 1);
 }
 
-/// A replica that has not streamed for longer than anybody waits for it.
+/// A database with a replica that has stopped streaming for longer than the grace period.
 fn with_a_stuck_replica() -> World {
     let mut world = World::with_postgres();
     let leader = world.leaders[&name("pg-main")];
@@ -113,7 +113,7 @@ fn new_passwords_are_given_up_for_work_that_cannot_wait() {
     let mut world = with_a_stuck_replica();
     let id = rotate(&mut world, "app");
     for _ in 0..10 {
-        // Agents would say that all is well.
+        // Skip the fake agents, which would report the replica as healthy.
         world.lead();
     }
     let ended = world.operation(id);
@@ -280,7 +280,7 @@ fn the_key_of_an_s3_user_changes_without_a_stop() {
     assert!(matches!(next("s3", &secrets, &["user-app"], &answers, false), ProcedureStep::Promote(_)));
 }
 
-/// The others take the new key already, while clients are told the old one.
+/// The other servers may already require the new key while clients still get the old one.
 #[test]
 fn a_key_that_may_have_been_changed_is_changed_again_through_a_member_that_is_left() {
     let secrets = ["user-app", "user-app@next"];
@@ -298,7 +298,7 @@ fn a_key_that_may_have_been_changed_is_changed_again_through_a_member_that_is_le
     assert!(matches!(next(&answers), ProcedureStep::Promote(_)));
 }
 
-/// Its container would run on with the old login, and its peers refuse it.
+/// Otherwise its container would keep the old credentials, which its peers reject.
 #[test]
 fn one_whose_host_was_lost_before_it_stopped_starts_anew_with_the_new_login() {
     let mut world = super::shut_out::files();

@@ -1,4 +1,4 @@
-//! Services that are made larger and smaller.
+//! Scaling services up and down.
 
 use super::*;
 use crate::reconcile::surplus_waits;

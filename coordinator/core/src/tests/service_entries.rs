@@ -10,7 +10,7 @@ fn act(world: &mut World, service: &str, act: Act) -> Result<Reply, Rejected> {
     world.propose(CommandKind::Service { service, seen, acts: vec![act] })
 }
 
-/// A platform with a service of which nothing was placed.
+/// A platform with a service that has no members yet.
 fn unplaced(hosts: usize) -> World {
     let mut world = World::new(hosts);
     world.apply_spec(&spec(serde_json::json!({ "web": { "kind": "app", "image": "a:1" } })));
@@ -21,7 +21,7 @@ fn record(world: &mut World, key: &str, value: &str) -> bool {
     act(world, "web", Act::Record { key: key.to_owned(), value: value.to_owned() }).is_ok()
 }
 
-/// A new member without an address brings this block to its host. Slots and hosts have the same numbers.
+/// Places a member, without an address, in slot and host `number`, and allocates this block to the host.
 fn take(world: &mut World, number: u32, net: &str) -> Result<Reply, Rejected> {
     let place = Act::Place {
         slot: number,

@@ -1,4 +1,4 @@
-//! A server of S3 is given up only when it can store nothing any more together with any other.
+//! An S3 server is retired only after all its peers have fenced it off.
 
 use muster_model::view::OperationState;
 
@@ -14,7 +14,7 @@ pub fn files() -> World {
     servers(3, 4)
 }
 
-/// So many servers on some of these hosts, healed.
+/// A healed S3 service with `count` servers.
 fn servers(count: u32, hosts: usize) -> World {
     let mut world = World::new(hosts);
     world.apply_spec(&spec(serde_json::json!({ "files": { "kind": "s3", "hosts": count } })));
@@ -33,13 +33,13 @@ fn number_of(host: &HostId) -> usize {
     (1..=7).find(|number| host_id(*number) == *host).unwrap()
 }
 
-/// Hosts of the other servers that say that they refuse this one.
+/// The number of hosts that report blocking this member.
 fn refusing(state: &State, lost: MemberId) -> usize {
     let address = state.members[&lost].addresses[0].address;
     state.hosts.values().filter(|host| host.facts.shut_out.contains(&address)).count()
 }
 
-/// Until the member is given up. At that moment everybody else refuses it, and was looked through since.
+/// Runs until the member is retired. By then all peers must block it, and must have been healed since.
 fn given_up(world: &mut World, lost: MemberId) {
     let mut since = None;
     for _ in 0..10_000 {
@@ -64,7 +64,7 @@ fn a_lost_server_is_replaced_once_nobody_lets_it_in_any_more() {
     world.run_until("replaced", |s| s.members_of(&name("files")).contains_key(&1));
     let new = server(&world, 1).1;
     world.run_for(Millis::seconds(60));
-    // Its host is still dark: whoever has a server refuses the old one, for as long as nobody knows that it is gone.
+    // Every host with a server blocks the old one until its stop is confirmed.
     assert_eq!(refusing(&world.state, lost), 3, "the new one's host too");
     world.up(number_of(&row.host), "boot-2");
     world.run_until("the old one is gone", |s| !s.members.contains_key(&lost));
@@ -78,14 +78,14 @@ fn nothing_is_given_up_while_one_host_has_not_heard_of_it() {
     let mut world = files();
     let (lost, row) = server(&world, 1);
     world.down(number_of(&row.host));
-    // Its agent is up and does nothing.
+    // This agent is up, but does not apply its plan.
     world.silent.insert(server(&world, 2).1.host);
     world.run_for(PATIENCE);
     assert_eq!(refusing(&world.state, lost), 1);
     assert_eq!(world.state.members[&lost].phase, Phase::Active);
     let why = crate::reconcile::replace_refusal(&world.state, &name("files"), 1, false, world.now).unwrap();
     assert!(why.text().contains("files/1 on vps-1 is not fenced off by all other hosts yet"), "{why}");
-    // It comes back before that: it is one of them again.
+    // The server returns before it is retired, and is unfenced.
     world.up(number_of(&row.host), "boot-2");
     world.silent.clear();
     world.run_for(Millis::seconds(60));
@@ -141,7 +141,7 @@ fn a_lost_server_is_replaced_while_what_is_declared_waits_for_an_operator() {
         .must(CommandKind::StartOperation { service: name("files"), kind, seen: None })
         .operation
         .unwrap();
-    // The servers refused what the spec declares as often as it is tried.
+    // The servers have rejected every attempt to apply the declared users.
     let refused = ("users".to_owned(), TaskOutcome::Failed { why: "no such policy".to_owned() });
     let progress = ProcedureProgress { asked: None, answers: vec![refused; 10] };
     let turn = Turn { state: &world.state, id, operation: &world.state.operations[&id], now: world.now };

@@ -43,7 +43,7 @@ fn a_database_of_one_member_outlives_the_host_of_its_etcd() {
     world.run_until("it is back", |state| there(state, "pg-main") && is_idle(state));
     world.run_for(Millis::seconds(30));
     assert_eq!(world.state.operations.len(), 1, "{:#?}", world.state.operations);
-    // Grown to three, it is a member like the others, of a list that begins with it.
+    // When the service grows to three, the others join the new member's cluster.
     let address = world.state.members_of(&name("pg-main-etcd"))[&1].1.addresses[0].address;
     world.locks = Default::default();
     world.locks.call("add", &serde_json::json!({ "peerURLs": [format!("http://{address}:2380")] }));

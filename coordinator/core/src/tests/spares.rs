@@ -1,4 +1,4 @@
-//! What an operation waits for before it takes a member away: the rest of its service, and other services.
+//! What an operation waits for before it stops a member: the rest of its service, and other services.
 
 use super::*;
 use crate::state::{OperationKind, Outcome};
@@ -19,7 +19,7 @@ fn services(members: usize) -> World {
     world
 }
 
-/// A restart of the other service has taken its first member away.
+/// Starts a restart of `two` that has stopped its first member.
 fn take_other(world: &mut World) {
     start(world, "two", OperationKind::Restart { slot: None });
     let (member, _) = world.state.members_of(&name("two"))[&1];
@@ -37,7 +37,7 @@ fn seen<'a>(world: &'a mut World, service: &str, slot: u32) -> &'a mut Observed 
     row.observed.as_mut().expect("it runs")
 }
 
-/// What the restart of `one/1` waits for; absent = it begins.
+/// What the restart of `one/1` waits for; `None` if it proceeds.
 fn waits(world: &World) -> Option<String> {
     let (id, _) = world.state.holder(&name("one")).expect("it is about to be restarted");
     let found = reconcile::run(&world.state, world.now).into_iter().find_map(|command| match command.what {

@@ -1,4 +1,4 @@
-//! When members start and updates begin: in the order of their family, and one operation at a time.
+//! The order of starts and updates within a service group, with one operation at a time.
 
 use super::*;
 use crate::reconcile::may_start;
@@ -14,7 +14,7 @@ fn web() -> World {
     world
 }
 
-/// A database of one member, and the one of etcd that it needs.
+/// A single-member database with its etcd.
 fn database() -> World {
     let mut world = World::new(3);
     world.apply_spec(&spec(serde_json::json!({ "pg-main": { "kind": "postgres", "mode": "single" } })));
@@ -32,14 +32,14 @@ fn waits(world: &World, service: &str) -> Result<(), Reason> {
     may_start(&world.state, &service, row, world.now)
 }
 
-/// Every member has something new to become.
+/// Gives every member a pending rendering.
 fn renew(world: &mut World) {
     for row in world.state.members.values_mut() {
         row.pending = row.rendering.clone();
     }
 }
 
-/// Updates that begin now, by their service.
+/// The services whose updates would start now.
 fn updates(world: &World) -> Vec<Name> {
     let commands = reconcile::run(&world.state, world.now).into_iter();
     let begin = commands.filter_map(|command| match command.what {

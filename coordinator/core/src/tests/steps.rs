@@ -56,7 +56,7 @@ fn what_a_step_waits_for_is_told_once() {
     assert_eq!(turn(&world).wait(Millis::seconds(60), &test_reason("a host is away")), None);
 }
 
-/// Whoever leads looks several times a second, but not at what soaks, here for two seconds.
+/// A leader checks deadlines several times a second, except during a soak, which lasts two seconds here.
 #[test]
 fn a_deadline_that_passed_long_ago_passed_while_nobody_led_and_is_set_anew() {
     let world = restart();

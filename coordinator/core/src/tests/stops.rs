@@ -1,4 +1,4 @@
-//! What counts as a confirmed stop: the word of an agent that knows of the order.
+//! A stop is confirmed only by a report under a plan that contains the order.
 
 use crate::reconcile::hosts::publish;
 use muster_model::ids::LogIndex;
@@ -26,7 +26,7 @@ fn act(world: &mut World, act: Act) {
     world.must(what);
 }
 
-/// The plan of the member's host as it is now gets its counter; nobody acts on it.
+/// Publishes the plan of the member's host without running its agent. Returns the counter.
 fn publish(world: &mut World) -> u64 {
     let host = world.state.members[&first(world)].host.clone();
     let of_host =
@@ -38,7 +38,7 @@ fn publish(world: &mut World) -> u64 {
     world.state.hosts[&host].plan_counter
 }
 
-/// What the agent says of the member while it acts on the plan with this counter.
+/// Reports the member's state under the plan with this counter.
 fn report(world: &mut World, counter: u64, state: ContainerState) {
     report_with(world, counter, state, |_| {});
 }
@@ -106,7 +106,7 @@ fn what_was_seen_before_a_stop_was_ordered_does_not_confirm_it() {
         report(&mut world, again, state.clone());
         act(&mut world, Act::Stop { member });
         assert!(!fact(&world).stopped, "another order");
-        // As it was before: the content of the plan that is published is the same.
+        // A start and a stop leave the plan's content unchanged.
         act(&mut world, Act::Start { member });
         act(&mut world, Act::Stop { member });
         let order = publish(&mut world);
@@ -125,7 +125,7 @@ fn an_agent_that_does_not_know_yet_confirms_nothing() {
     assert!(!fact(&world).stopped);
     report(&mut world, order, ContainerState::Absent);
     assert!(fact(&world).stopped);
-    // The host goes down, and its agent begins anew: what it said before is void.
+    // The host goes down and its agent restarts, which invalidates its earlier reports.
     let host = world.state.members[&member].host.clone();
     let boot = Some(BootId("another".to_owned()));
     world.must(CommandKind::HostLiveness { host: host.clone(), liveness: Liveness::Down, boot: None });

@@ -1,4 +1,4 @@
-//! What is predicted of losses: of one host, of several, of coordinators.
+//! Predicted effects of losing one host, several hosts, or coordinators.
 
 use muster_model::view::{CoordinatorView, LossView};
 
@@ -52,7 +52,7 @@ fn with_three_copies_of_an_application_one_more_may_go() {
     assert!(!lost(&[host_id(1), host_id(2), host_id(3)]).writes);
 }
 
-/// Nobody leads before the old master is known to be off, and a new member copies whoever leads.
+/// No replica is promoted until the old primary is confirmed to be off, and a new member needs a primary to copy.
 #[test]
 fn a_lost_master_of_a_replicated_redis_waits_for_an_operator_and_a_replica_does_not() {
     let mut world = World::new(4);

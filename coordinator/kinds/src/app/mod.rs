@@ -127,7 +127,7 @@ impl Kind for App {
         watchdog::of_app(rendered)
     }
 
-    /// Ready = its probe succeeds, or, without one, it runs.
+    /// A member is ready if its probe succeeds or, without a probe, if it is running.
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         let mut seen = parts::observed(status);
         if !seen.running {

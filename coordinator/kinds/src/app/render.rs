@@ -1,4 +1,4 @@
-//! An application's container, as its settings say. Decides nothing.
+//! Renders an application's container.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -50,7 +50,7 @@ pub fn render_with(context: &RenderContext<'_>, settings: &Settings) -> Rendered
     files.extend(tls::ca_file(&files, OnChange::None).or_else(|| needs_ca.then(tls::own_ca_file)));
     if let Some(names) = names(context, settings, &files) {
         files.push(names);
-        // A file outside of our folder is there only in a container that was made with it: this one has it made anew.
+        // A file outside `/muster` is mounted only when the container is created, so this marker forces a re-creation.
         files.push(parts::file("/muster/names", format!("{HOSTS}\n"), 0o444, OnChange::Restart));
     }
     let mut rendered = Rendered {
@@ -154,7 +154,8 @@ fn ports(context: &RenderContext<'_>, settings: &Settings) -> Vec<PortSpec> {
 /// One file per role of the used service, `/muster/SERVICE/write` and so on: the connection string with its password.
 ///
 /// A changed address restarts nothing: each string names several addresses, of which the others stay good, and the
-/// application finds the new one at its next start.
+/// A changed address restarts nothing: the string's other addresses stay valid, and the application reads the new one at its
+/// next start.
 fn connection_files(context: &RenderContext<'_>, using: &Use) -> Vec<FileSpec> {
     let Some(used) = context.uses.get(&using.service) else { return Vec::new() };
     let Some(kind) = kind(used.spec.kind.as_str()) else { return Vec::new() };
@@ -168,10 +169,10 @@ fn connection_files(context: &RenderContext<'_>, using: &Use) -> Vec<FileSpec> {
         .collect()
 }
 
-/// Used services by their names, each with all addresses that clients take, and the member itself. Kept up to date in place.
+/// The hosts file, with the member itself and the client addresses of the services that it uses. It is updated in place.
 ///
-/// A file answers with every coordinator and agent gone, and names only what was declared. Absent where nothing is used, or the
-/// application brings a file of its own.
+/// Unlike a DNS server, a file works without coordinators and agents, and resolves only declared services. `None` if the
+/// application uses no service or supplies its own file.
 fn names(context: &RenderContext<'_>, settings: &Settings, files: &[FileSpec]) -> Option<FileSpec> {
     if settings.uses.is_empty() || files.iter().any(|file| file.path == HOSTS) {
         return None;
@@ -182,7 +183,7 @@ fn names(context: &RenderContext<'_>, settings: &Settings, files: &[FileSpec]) -
     for using in &settings.uses {
         let Some(used) = context.uses.get(&using.service) else { continue };
         let Some(kind) = kind(used.spec.kind.as_str()) else { continue };
-        // Its proxies may be in further networks, for browsers, where they do not serve programs.
+        // The service's proxies may join other networks only to serve a console there.
         let mut common = kind.layout(&using.service, used.spec).networks;
         common.retain(|network| settings.networks.contains(network));
         if kind.policy(used.spec).changes_networks {

@@ -100,13 +100,13 @@ fn a_used_service_must_be_reachable_and_know_the_user() {
     let stranger =
         r#"{"kind":"app","image":"a:1","networks":["dbnet"],"uses":[{"service":"orders","user":"x"}]}"#;
     assert_eq!(path(stranger).as_deref(), Some("uses.0.user"));
-    // Another application, or the others of its own kind: by name, without users.
+    // An application can use another one, or itself, but not with a user.
     let app = |user: &str| format!(r#"{{"kind":"app","image":"a:1","uses":[{{"service":"it"{user}}}]}}"#);
     assert_eq!(path(&app("")), None);
     assert_eq!(path(&app(r#","user":"x""#)).as_deref(), Some("uses.0.user"));
 }
 
-/// Its folder of connection strings was where the platform has a file, and no member started.
+/// Its directory of connection strings would collide with `/muster/names`, and no member would start.
 #[test]
 fn a_used_service_with_connection_strings_is_not_called_names() {
     let uses = r#"{"kind":"app","image":"a:1","networks":["dbnet"],"uses":[{"service":"names"}]}"#;
@@ -142,7 +142,7 @@ fn members_are_updated_one_by_one_and_broken_ones_first() {
     assert_eq!(App.health(&facts(&service, &spec, members)).word, HealthWord::Critical);
 }
 
-/// Another user could not read what the one before wrote.
+/// A new user could not read the previous user's files.
 #[test]
 fn the_user_changes_only_where_there_are_no_volumes() {
     let change = |from: &str, to: &str| App.may_become(&name("it"), &spec(from), &spec(to));

@@ -33,7 +33,6 @@ type Companion = (Name, Map<String, Value>);
 /// A catalog service as it is written.
 #[derive(Debug, Clone)]
 pub struct Written {
-    /// Its name.
     pub name: Name,
     /// Its manifest.
     pub entry: Arc<Entry>,

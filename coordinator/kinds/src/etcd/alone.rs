@@ -11,22 +11,21 @@ use super::observe::is_in_step;
 use super::{join, reason};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
-/// The procedure's name.
 pub const NAME: &str = "etcd-made-anew";
 
-/// The member that took the place of the only one; nobody can let it in.
+/// The replacement of the only member, which has no cluster to join.
 pub fn successor<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
     let [only] = service.members.as_slice() else { return None };
     join::is_stranger(service, only).then_some(only)
 }
 
-/// It has no other, also where there are to be more, and the database has one member with data.
+/// Whether only one etcd member is placed, however many slots there are, and at most one database member has had data.
 pub fn is_alone(service: &ServiceFacts<'_>) -> bool {
     let copies = service.owner_members.iter().filter(|owner| owner.had_data).count();
     service.members.len() == 1 && copies <= 1
 }
 
-/// Whether another one may take its place: it serves nobody, and the database is there to start anew.
+/// Allows the replacement if the member is not serving, and the database's hosts are up so that it can be restarted.
 pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
     if service.members.iter().any(|m| m.member == member && is_in_step(m)) {
         let why = if service.slots == 1 { reason::single_member } else { reason::others_not_placed };
@@ -40,7 +39,7 @@ fn owner_is_there(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     away.map_or(Ok(()), |owner| Err(reason::database_host_down(&owner.host_name)))
 }
 
-/// The new one is there, and the database does not know it yet.
+/// Due once the replacement is placed, until the database has been stopped for its restart.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     let new = successor(service).filter(|new| service.formed && new.host_up)?;
     owner_is_there(service).ok()?;
@@ -55,8 +54,8 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     })
 }
 
-/// Stops the database once the new one serves, and starts it. That it is known is recorded in between: whatever ends this, what was
-/// stopped is started by itself.
+/// Restarts the database once the new member serves. The member is recorded between the stop and the start: if the procedure
+/// is interrupted after that, the database starts automatically.
 pub fn proceed(service: &ServiceFacts<'_>) -> ProcedureStep {
     if let Err(why) = owner_is_there(service) {
         return ProcedureStep::Failed(why);
@@ -89,7 +88,7 @@ mod tests {
     use crate::golden::{self, name};
     use crate::kind::Lifecycle;
 
-    /// `mode: ha` was written after the host was lost.
+    /// The spec was changed to `mode: ha` after the host was lost.
     #[test]
     fn one_that_was_to_get_others_is_replaced_before_anybody_joins() {
         let (service, spec) = (name("locks"), golden::spec(r#"{"kind":"etcd"}"#));
@@ -106,7 +105,7 @@ mod tests {
         assert_eq!(asked([true, true]), (false, false), "the keys say which of two has every row");
     }
 
-    /// The first start of a new one compares the list in its file with the cluster's, and that file names whoever is placed by then.
+    /// A new member's configuration lists all placed members, and must match the member list at its first start.
     #[test]
     fn nobody_is_placed_beside_one_that_never_started_wherever_its_host_is() {
         let (service, spec) = (name("locks"), golden::spec(r#"{"kind":"etcd"}"#));

@@ -14,18 +14,17 @@ use super::{join, reason, render};
 use crate::kind::lost_members::Rest;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
-/// The procedure's name.
 pub const NAME: &str = "etcd-begin-anew";
-/// Hosts that only start again are back by then.
+/// How long the quorum must be lost before recovery is offered. A host that only reboots is back sooner.
 const PATIENCE: Millis = Millis::seconds(60);
-/// Record: the member that begins anew; empty = none does.
+/// Record key: the ID of the member from which the cluster is being re-created. Empty if no recovery is in progress.
 const CHOSEN: &str = "begins-anew";
-/// Begins the label of the one change; the member's number follows.
+/// Prefix of the stored label of the task that forces a new cluster. The member ID follows.
 const BEGIN: &str = "begins anew without the others @";
 const TRIES_MAX: usize = 3;
 const TIMEOUT_MS: u64 = 120_000;
 
-/// Absent while the members that are there could still agree, or a host is only being worked on.
+/// The remaining and the lost voters. `None` if the remaining ones can form a quorum, or a missing host is in maintenance.
 fn rest<'a>(service: &'a ServiceFacts<'_>) -> Option<Rest<'a>> {
     let voters = service.members.iter().filter(|member| join::has_vote(service, member));
     let rest = Rest::of(voters)?;
@@ -34,13 +33,13 @@ fn rest<'a>(service: &'a ServiceFacts<'_>) -> Option<Rest<'a>> {
     (!agree).then_some(rest)
 }
 
-/// The member that was chosen to begin anew, until that is over: whatever happens in the middle, it is brought to its end.
+/// The member from which the cluster is being re-created. It is recorded so that an interrupted recovery resumes.
 fn chosen<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
     let number = service.records.get(CHOSEN)?.parse().ok().map(MemberId)?;
     service.members.iter().find(|member| member.member == number)
 }
 
-/// One member runs without a leader, and the hosts of the others have been gone for a while.
+/// Due if a recovery is unfinished, or if a remaining member runs and the quorum has been lost for [`QUORUM_LOSS_GRACE`].
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     let lonely = || {
         let rest = rest(service)?;
@@ -56,7 +55,7 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     })
 }
 
-/// Asks, stops the member that is left, makes it the only one, gives the others up, and starts it.
+/// Requests confirmation, stops the surviving member, makes it a single-member cluster, retires the others, and starts it.
 pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
     if let Some(first) = chosen(service) {
         return go_through(service, first, answers);
@@ -79,8 +78,8 @@ fn record(value: String) -> ProcedureStep {
     ProcedureStep::Record { key: CHOSEN.to_owned(), value }
 }
 
-/// From the first change on there is no way back: hosts that return find a member that refuses them. To change it twice does no harm
-/// while it is alone.
+/// Rewrites the survivor's data as a single-member cluster. This cannot be undone: it then rejects old members that return.
+/// Repeating the task is harmless until another member has joined.
 fn go_through(
     service: &ServiceFacts<'_>,
     first: &MemberFacts,
@@ -92,7 +91,7 @@ fn go_through(
         return start(service, first);
     }
     if service.members.iter().filter(|member| is_in_step(member)).count() > 1 {
-        // It was never changed, and the others are back.
+        // The survivor's data was never rewritten and the quorum is back, so end the recovery.
         return record(String::new());
     }
     if first.started || !first.stopped {
@@ -133,12 +132,12 @@ fn question(service: &ServiceFacts<'_>, left: &MemberFacts, rest: &Rest<'_>) -> 
     }
 }
 
-/// What the last try came to.
 fn said(tries: &[&TaskOutcome]) -> String {
     tries.last().map(ToString::to_string).unwrap_or_default()
 }
 
-/// The others are nobody from now on, whenever they return; new ones join one by one, and may be there already.
+/// Retires all other members of the old cluster, so that they cannot rejoin if their hosts return, then starts the survivor.
+/// Replacements that are already placed are kept, and join one at a time afterwards.
 fn start(service: &ServiceFacts<'_>, first: &MemberFacts) -> ProcedureStep {
     let others =
         service.members.iter().filter(|m| m.member != first.member && !join::is_stranger(service, m));
@@ -146,7 +145,7 @@ fn start(service: &ServiceFacts<'_>, first: &MemberFacts) -> ProcedureStep {
     match (others.is_empty(), first.started) {
         (false, _) => ProcedureStep::GiveUp(others),
         (true, false) => ProcedureStep::Start(vec![first.member]),
-        // Nothing is left to do: what is due next is the others' turn to join.
+        // The recovery is complete. The join procedure adds the replacements.
         (true, true) if is_in_step(first) => record(String::new()),
         (true, true) => ProcedureStep::Wait(parts::why_not_ready(service, first)),
     }
@@ -262,7 +261,7 @@ mod tests {
         members.truncate(1);
         assert_eq!(step(&members, &answers, &records), ProcedureStep::Start(vec![MemberId(1)]));
         members[0] = member(1, "leader", true);
-        // Its place is taken by a new one at once, if nothing holds that up.
+        // A replacement can be placed before the recovery ends.
         members.push(MemberFacts { joins_existing: true, ..member(2, "", false) });
         let over = ProcedureStep::Record { key: CHOSEN.to_owned(), value: String::new() };
         assert_eq!(step(&members, &answers, &records), over);

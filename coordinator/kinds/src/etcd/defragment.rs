@@ -14,41 +14,39 @@ use super::render::QUOTA;
 use super::{LEADER, hand_over, reason};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
-/// The procedure's name.
 pub const NAME: &str = "defragment";
-/// Free space that is worth a member's pause: a quarter of the quota. Patroni's keys never come near it, and what is left of the quota by
-/// then takes as much again as made it.
+/// The reclaimable space that justifies blocking a member. Patroni's keys never come near it, and it leaves enough of the
+/// quota for the file to grow as much again.
 const WORTH: u64 = QUOTA / 4;
-/// A file of this size with nothing to give back is full: the alarm would be back soon after it was lifted.
+/// The file size after defragmentation from which the alarm stays armed, because it would soon be raised again.
 const FULL: u64 = QUOTA / 8 * 7;
 
-/// Begins the label of a question to all members; the time follows.
+/// Prefix of the stored label of the task that reads all members' status. A timestamp follows.
 const LOOK: &str = "every member tells its size @";
-/// Begins the label of the removal of old versions of keys; the time follows.
+/// Prefix of the stored label of the compaction task. A timestamp follows.
 const COMPACT: &str = "old versions of keys are removed @";
 /// The label of the task that disarms the alarm.
 const DISARM: &str = "the alarm is lifted";
 /// In etcd's error for a revision that is already compacted.
 const ALREADY_COMPACTED: &str = "has been compacted";
-/// An answer to [`LOOK`] counts for so long.
 const FRESH: Millis = Millis::seconds(5);
-/// By then a member that was blocked is in step again, and old versions of keys are gone at every member.
+/// The time allowed for a defragmented member to catch up, and for a compaction to reach all members.
 const PATIENCE: Millis = Millis::seconds(60);
-/// Tries that go wrong, and answers in all, before it is given up.
+/// The numbers of failed tasks, and of all tasks, at which the procedure is abandoned.
 const FAILURES_MAX: usize = 5;
 const ANSWERS_MAX: usize = 40;
-/// Between one that was given up and the next: what was in its way, a full disk for example, lasts.
+/// The delay after an abandoned defragmentation, whose cause, such as a full disk, is likely to persist.
 const REST: Millis = Millis::seconds(3600);
-/// Record: when it was given up last, in milliseconds.
+/// Record key: when a defragmentation was last abandoned, in milliseconds.
 const GIVEN_UP: &str = "defragment-given-up";
 
-/// Asks all members of the cluster's own list.
+/// Queries every member on etcd's member list.
 const LOOK_AT_ALL: [&str; 5] = ["etcdctl", "endpoint", "status", "--cluster", "--write-out=json"];
 const LOOK_MS: u64 = 10_000;
-/// Of a copy of all keys into a new file.
+/// The timeout of a compaction or defragmentation.
 const COPY_MS: u64 = 120_000;
 
-/// What `etcdctl endpoint status` prints of a member.
+/// One entry in the output of `etcdctl endpoint status`.
 #[derive(Debug, Deserialize)]
 struct Endpoint {
     #[serde(rename = "Status")]
@@ -74,7 +72,7 @@ struct Header {
     revision: u64,
 }
 
-/// A member, with what it told.
+/// A member and the status that it reported.
 struct Row<'a> {
     member: &'a MemberFacts,
     told: Told,
@@ -90,7 +88,7 @@ impl Row<'_> {
     }
 }
 
-/// Every member is in step, and a file is full, or has much to give back.
+/// Due if all members are synced, and a database file has reached its quota or has enough reclaimable space.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     let full = service.members.iter().any(is_full);
     let sizes = || service.members.iter().filter_map(|m| Some((m.slot, size_of(m)?)));
@@ -118,7 +116,7 @@ fn has_rested(service: &ServiceFacts<'_>) -> bool {
     given_up.is_none_or(|at| service.now.since(at) >= REST)
 }
 
-/// What to do while not every member is in step. Whoever is blocked then might be the one that is needed.
+/// Waits or fails unless all members are placed and synced, because blocking another one could lose the quorum.
 fn missing(service: &ServiceFacts<'_>) -> Option<ProcedureStep> {
     let Some(member) = service.members.iter().find(|member| !is_in_step(member)) else {
         let (placed, all) = (service.members.len(), service.slots);
@@ -130,7 +128,7 @@ fn missing(service: &ServiceFacts<'_>) -> Option<ProcedureStep> {
     Some(if soon { ProcedureStep::Wait(why) } else { ProcedureStep::Failed(why) })
 }
 
-/// The next step: ask every member, do one thing, ask again.
+/// The next step. The members' status is read again after every action.
 pub fn proceed(
     service: &ServiceFacts<'_>,
     procedure: &Procedure,
@@ -157,13 +155,13 @@ pub fn proceed(
             None => shrink(service, next),
         },
         None if full => lift(service, &rows, answers),
-        // Seen a moment ago; another operation would begin for it.
+        // The last probe still shows the alarm. Ending now would start another operation.
         None if service.members.iter().any(is_full) => ProcedureStep::Wait(reason::awaiting_alarm_cleared()),
         None => ProcedureStep::Done(reason::defragmented()),
     }
 }
 
-/// What every member told a moment ago, if all of them follow one leader.
+/// The members' status, if the last task has just read it and all of them have the same leader.
 fn looked<'a>(service: &'a ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> Option<Vec<Row<'a>>> {
     let (label, TaskOutcome::Done { answer }) = answers.last()? else { return None };
     let at = Timestamp(label.strip_prefix(LOOK)?.parse().ok()?);
@@ -180,7 +178,7 @@ fn looked<'a>(service: &'a ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) 
     whole.then_some(rows)
 }
 
-/// When old versions of keys were removed. That there were none is as good.
+/// When the key history was compacted, or was found to be compacted already.
 fn compacted(answers: &[(String, TaskOutcome)]) -> Option<Timestamp> {
     answers.iter().find_map(|(label, outcome)| {
         let at = label.strip_prefix(COMPACT)?.parse().ok()?;
@@ -193,7 +191,8 @@ fn compacted(answers: &[(String, TaskOutcome)]) -> Option<Timestamp> {
     })
 }
 
-/// Who leads while the leader is blocked; best not on the host of the owner's leader, where it would be moved away again.
+/// The follower that takes over before the leader is defragmented. It avoids the host of the database's primary, from which
+/// the leadership would be moved again.
 fn heir<'r, 'a>(service: &ServiceFacts<'_>, rows: &'r [Row<'a>]) -> Option<&'r Row<'a>> {
     let owner = service.owner_members.iter().find(|m| parts::has_role(m, LEADER)).map(|m| &m.host);
     let followers = rows.iter().filter(|row| !row.leads());
@@ -207,7 +206,7 @@ fn lead_instead(service: &ServiceFacts<'_>, leader: &Row<'_>, heir: &Row<'_>) ->
     ProcedureStep::Task { label, status, task: Box::new(task) }
 }
 
-/// The member copies its keys into a new file, and answers nobody meanwhile.
+/// Defragments one member, which serves no requests meanwhile.
 fn shrink(service: &ServiceFacts<'_>, row: &Row<'_>) -> ProcedureStep {
     let follows = Predicate::Equals { pointer: "/Status/leader".to_owned(), value: row.told.leader.into() };
     let all = Predicate::Count {
@@ -234,7 +233,7 @@ fn shrink_label(service: &ServiceFacts<'_>, member: &MemberFacts) -> String {
     format!("{}/{} is defragmented", service.name, member.slot)
 }
 
-/// Nothing is left to give back: etcd may write again, unless the keys themselves are too large.
+/// Disarms the alarm once all space is reclaimed. Pauses for an operator if live keys nearly fill the quota.
 fn lift(service: &ServiceFacts<'_>, rows: &[Row<'_>], answers: &[(String, TaskOutcome)]) -> ProcedureStep {
     let Some(row) = rows.iter().find(|row| row.told.on_disk >= FULL) else {
         let status = reason::disarming_alarm(service.name);
@@ -254,7 +253,7 @@ fn lift(service: &ServiceFacts<'_>, rows: &[Row<'_>], answers: &[(String, TaskOu
     }
 }
 
-/// Something is in the way that lasts. A file that is only large can wait; a full one cannot.
+/// Ends a procedure that keeps failing. Routine defragmentation is retried later; a full database needs an operator.
 fn given_up(
     service: &ServiceFacts<'_>,
     procedure: &Procedure,
@@ -290,7 +289,7 @@ fn failure(service: &ServiceFacts<'_>, label: &str, outcome: &TaskOutcome) -> Op
     Some(reason::defragment_failed(service.name, &step, &outcome.to_string()))
 }
 
-/// A program in the member's container.
+/// A task that runs a command in the member's container.
 fn draft(member: &MemberFacts, words: &[&str], timeout_ms: u64) -> TaskDraft {
     let argv = words.iter().map(|word| (*word).to_owned()).collect();
     TaskDraft { member: member.member, guard: None, what: TaskKind::Exec { argv }, timeout_ms }

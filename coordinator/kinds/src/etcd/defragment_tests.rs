@@ -1,4 +1,4 @@
-//! When etcd's files are made smaller, in which order, and what stops it.
+//! When etcd is defragmented, in which order, and what stops it.
 
 use std::collections::BTreeMap;
 
@@ -16,21 +16,21 @@ use crate::kind::{MemberFacts, ProcedureStep, Procedures, ServiceFacts};
 
 const MIB: u64 = 1 << 20;
 
-/// What the cluster truly is: for each slot its file and what of it is in use, in MiB; who leads; whether nothing can be written.
+/// A fake etcd cluster. `files` has each slot's file size and used size in MiB, and `full` is the NOSPACE alarm.
 struct Cluster {
     files: Vec<(u64, u64)>,
-    /// What would be in use without old versions of keys.
+    /// The used size after a compaction.
     keys: u64,
     leader: usize,
     full: bool,
-    /// The disks have no room for another file.
+    /// The disks have no space for a defragmented copy.
     no_room: bool,
     records: BTreeMap<String, String>,
     answers: Vec<(String, TaskOutcome)>,
     now: u64,
 }
 
-/// `locks/1` leads.
+/// A cluster whose leader is `locks/1`.
 fn cluster(files: &[(u64, u64)], keys: u64) -> Cluster {
     Cluster {
         files: files.to_vec(),
@@ -78,7 +78,7 @@ impl Cluster {
         self.judge(self.members(), |facts| Etcd.proceed(facts, procedure, &self.answers))
     }
 
-    /// Every step until one that is no task; what was done, without the looks.
+    /// Runs tasks until another kind of step follows. Returns the actions, without status reads, and that step.
     fn run(&mut self) -> (Vec<String>, ProcedureStep) {
         let procedure = self.due().expect("it is due");
         assert_eq!(procedure.can_wait, !self.full);
@@ -158,7 +158,7 @@ fn followers_come_first_and_the_leader_after_another_one_leads() {
     assert_eq!(done, ["2 shrinks", "3 shrinks", "2 leads", "1 shrinks"]);
     assert!(matches!(end, ProcedureStep::Done(_)), "{end:?}");
     assert_eq!((three.files.clone(), three.due()), (vec![(10, 10); 3], None));
-    // Only the one that has much to give back; one alone has nobody to hand over to.
+    // Only members with enough reclaimable space are defragmented. A single member needs no leadership transfer.
     assert_eq!(cluster(&[(90, 10), (90, 10), (200, 10)], 10).run().0, ["3 shrinks"]);
     assert_eq!(cluster(&[(200, 10)], 10).run().0, ["1 shrinks"]);
 }

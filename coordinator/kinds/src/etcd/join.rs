@@ -18,7 +18,6 @@ use super::render::{HEALTH, PEER_PORT};
 use super::{CLIENT_PORT, LEARNER, anew, reason};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
-/// The procedure's name.
 pub const JOIN: &str = "etcd-join";
 /// The label of the task that reads the member list.
 const LIST: &str = "list of members";
@@ -26,17 +25,17 @@ const LIST: &str = "list of members";
 const REMOVE: &str = " is taken off the list";
 const ADD: &str = " is put on the list";
 const PROMOTE: &str = " gets its vote";
-/// Tries of one change before an operator is asked: the cluster refuses changes while its members are still connecting.
+/// Failed tasks before the operation pauses for an operator. etcd rejects changes while its members are still connecting.
 const TRIES_MAX: usize = 20;
 const TIMEOUT_MS: u64 = 5_000;
 
-/// The cluster's own row of a member.
+/// An entry of etcd's member list.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Row {
     #[serde(rename = "ID")]
     id: String,
-    /// Empty until it has started once.
+    /// Empty until the member's first start.
     name: String,
     #[serde(rename = "peerURLs")]
     peer_urls: Vec<String>,
@@ -50,17 +49,17 @@ struct List {
     members: Vec<Row>,
 }
 
-/// Key of the fact that the member in this slot is on the cluster's list.
+/// The key of the record that holds the ID of the last member of this slot that was added to the member list.
 fn known_key(slot: u32) -> String {
     format!("slot-{slot}")
 }
 
-/// The member was placed into a cluster that exists and is not on that one's list yet.
+/// Whether the member was placed into an existing cluster and is not yet recorded as being on its member list.
 pub fn is_stranger(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     member.joins_existing && service.records.get(&known_key(member.slot)) != Some(&member.member.to_string())
 }
 
-/// Records that it is.
+/// Records that the member is on the member list.
 pub fn is_known(member: &MemberFacts) -> ProcedureStep {
     ProcedureStep::Record { key: known_key(member.slot), value: member.member.to_string() }
 }
@@ -69,19 +68,19 @@ fn is_learner(member: &MemberFacts) -> bool {
     parts::has_role(member, LEARNER)
 }
 
-/// It counts in a majority: not before it has everything, and not before its first start.
+/// Whether the member counts towards the quorum. One that joins does so only after its first start and its promotion.
 pub fn has_vote(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     let ran = !member.joins_existing || member.had_data;
     ran && !is_learner(member) && !is_stranger(service, member)
 }
 
-/// A new member waits to be let in, or for its vote.
+/// Due if a new member has to be added to the member list, or a learner has to be promoted.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     if !service.formed {
         return None;
     }
     let new = service.members.iter().find(|m| m.host_up && (is_stranger(service, m) || is_learner(m)))?;
-    // Without a member that has a leader nobody can say who belongs to the cluster.
+    // Membership changes need a leader.
     teller(service, new.member)?;
     Some(Procedure {
         name: JOIN.to_owned(),
@@ -94,7 +93,7 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     })
 }
 
-/// A voter that serves; the leader if it is known, so that no change has to be passed on.
+/// The synced voter that receives membership requests. The leader is preferred, so that they need no forwarding.
 fn teller<'a>(service: &'a ServiceFacts<'_>, new: MemberId) -> Option<&'a MemberFacts> {
     let good = service
         .members
@@ -103,7 +102,8 @@ fn teller<'a>(service: &'a ServiceFacts<'_>, new: MemberId) -> Option<&'a Member
     good.min_by_key(|m| !parts::has_role(m, "leader"))
 }
 
-/// Only one member at a time, also while its host is away: the new one's first start compares its list with the cluster's.
+/// Allows one new member at a time, even if its host is down: at its first start, etcd requires the configured peers to
+/// match the member list.
 pub fn may_place(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     if service.formed && !service.members.is_empty() && !service.members.iter().any(is_in_step) {
         return Err(reason::no_leader_to_join(service.name));
@@ -115,13 +115,13 @@ pub fn may_place(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     }
 }
 
-/// The member that a procedure lets in.
+/// The member that the procedure adds.
 fn newcomer<'a>(service: &'a ServiceFacts<'_>, procedure: &Procedure) -> Option<&'a MemberFacts> {
     let wanted = procedure.arguments.get("member");
     service.members.iter().find(|m| Some(&m.member.to_string()) == wanted)
 }
 
-/// What was waited for longer than anybody waits has come, a new member's first start for example, or will not come any more.
+/// Whether a paused join can resume: it can now make progress, or must end because the new member or the quorum is lost.
 pub fn goes_on(service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
     let Some(new) = newcomer(service, procedure).filter(|new| new.host_up) else { return true };
     match teller(service, new.member) {
@@ -130,7 +130,7 @@ pub fn goes_on(service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
     }
 }
 
-/// The next step: ask who is on the list, make one change, ask again.
+/// The next step. The member list is read again after every change.
 pub fn proceed(
     service: &ServiceFacts<'_>,
     procedure: &Procedure,
@@ -140,12 +140,12 @@ pub fn proceed(
         return ProcedureStep::Done(reason::new_member_removed());
     };
     if !new.host_up {
-        // It holds up the replacement of everything that belongs to the service, its own too.
+        // Waiting would block replacements in the service group, including that of this member.
         return ProcedureStep::Failed(reason::join_postponed(&new.host_name));
     }
     let Some(teller) = teller(service, new.member) else {
         let why = reason::no_leader(service.name);
-        // Nothing here brings the majority back: that is a question to an operator, which this would hold up.
+        // Waiting would block the quorum recovery, which is a separate procedure.
         let lost = anew::due(service).is_some();
         return if lost { ProcedureStep::Failed(why) } else { ProcedureStep::Wait(why) };
     };
@@ -194,7 +194,7 @@ fn peer_url(member: &MemberFacts) -> Option<String> {
     Some(format!("http://{address}:{PEER_PORT}"))
 }
 
-/// Whether a row of the cluster's list is a member that the platform knows, by name or, before its first start, by address.
+/// Whether the entry is a current member of the service. It is matched by name, or by address before its first start.
 fn belongs(service: &ServiceFacts<'_>, row: &Row) -> bool {
     service.members.iter().any(|member| {
         let here = peer_url(member).is_some_and(|url| row.peer_urls.contains(&url));
@@ -222,7 +222,7 @@ fn status(service: &ServiceFacts<'_>, label: &str) -> Reason {
     change.unwrap_or_else(|| reason::listing_members(service.name))
 }
 
-/// A call to the member itself, only while it has a leader.
+/// A request to etcd's membership API, guarded by a health check of the member that receives it.
 fn task(
     service: &ServiceFacts<'_>,
     teller: &MemberFacts,

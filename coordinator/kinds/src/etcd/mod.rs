@@ -33,28 +33,27 @@ use crate::kind::{
     ServiceFacts, Survivability, UpdateStep, parts, quorum, watchdog,
 };
 
-/// The image if the spec names none.
+/// The default image.
 pub const IMAGE: &str = "muster/etcd:3.6.16";
-/// Its members change their common version only together, and never back.
+/// etcd raises its cluster version once all members are upgraded, and cannot be downgraded afterwards.
 pub const LINE: ReleaseLine =
     ReleaseLine { engine: "etcd", fixed: 1, back: false, instead: "restore the previous image" };
-/// Clients, and the gateway that speaks JSON.
+/// The port of the gRPC API and its JSON gateway.
 pub const CLIENT_PORT: u16 = 2379;
 
-/// Follows without a vote until it has everything.
+/// The role of a non-voting member that is still catching up.
 const LEARNER: &str = "learner";
-/// The role of the member that leads.
 pub const LEADER: &str = "leader";
 
-/// What the members of a service's etcd tell of themselves; absent if they cannot have their name.
+/// The metrics endpoint of a service's etcd. `None` if the child service's name would be invalid.
 pub fn page(owner: &Name) -> Option<Page> {
     Page::of_child(owner, "etcd", "etcd", CLIENT_PORT)
 }
 
-/// Longest wait for another leader.
+/// The timeout of a leadership transfer.
 const MOVE_MS: u64 = 10_000;
 
-/// Gives the leading role to the member with this id. etcd itself refuses if `from` does not lead, or the other one is not there.
+/// Transfers the leadership to the etcd member ID `to`. etcd rejects it if `from` is not the leader or `to` is unavailable.
 pub fn hand_over(from: MemberId, to: &str) -> TaskDraft {
     let http = parts::http("POST", CLIENT_PORT, "/v3/maintenance/transfer-leadership");
     let act = Act::Http(HttpAsk { body: Some(json!({ "targetID": to }).to_string()), ..http });
@@ -64,7 +63,6 @@ pub fn hand_over(from: MemberId, to: &str) -> TaskDraft {
 /// The kind `etcd`.
 pub struct Etcd;
 
-/// Its settings.
 struct Settings {
     members: u32,
     network: Name,
@@ -98,7 +96,7 @@ impl Kind for Etcd {
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
         problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
-        // Its client port knows no passwords, so it must never be what an application connects to.
+        // The client port has no authentication, so applications must never connect to it.
         problems.extend(parts::refuse_alone(
             name,
             platform,
@@ -125,7 +123,8 @@ impl Kind for Etcd {
             never_with: Vec::new(),
             host_ports: Vec::new(),
             has_data: true,
-            // A lost one is taken off the cluster's list before another one is put on it: it may still run, alone.
+            // A lost member is removed from the member list before its replacement is added, so it is harmless if it still
+            // runs.
             exclusive: false,
         }
     }
@@ -146,7 +145,7 @@ impl Kind for Etcd {
         observe::interpret(status)
     }
 
-    /// One that is in step follows a leader, so there is a majority, of however many the cluster is since it began anew.
+    /// A ready member proves a quorum, even if most slots are empty: the cluster is smaller after a quorum recovery.
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
         let health = quorum::health(service);
         let fewer = service.members.len() < service.slots as usize;
@@ -170,7 +169,7 @@ impl Kind for Etcd {
 }
 
 impl Lifecycle for Etcd {
-    /// Whether it takes writes or not: its list of members is written.
+    /// A synced majority proves that the member list is stored, even if an alarm blocks writes.
     fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
         let in_step = service.members.iter().filter(|member| observe::is_in_step(member)).count();
         in_step >= parts::majority(service.slots as usize)
@@ -180,8 +179,8 @@ impl Lifecycle for Etcd {
         join::may_place(service)
     }
 
-    /// All at once, but only when every address is known: the first start writes the member list for good. One that
-    /// comes later only when the others know it.
+    /// The initial members start once all are placed, because their first start stores the member list. A later member
+    /// starts once it has been added to that list.
     fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
         let stranger = |m: &&crate::kind::MemberFacts| m.slot == slot && join::is_stranger(service, m);
         let others = alone::successor(service).is_none();
@@ -203,17 +202,17 @@ impl Lifecycle for Etcd {
         quorum::stop_guard(context, &Settings::of(context.spec).network, CLIENT_PORT, "/health")
     }
 
-    /// A member that is only stopped would still be counted in every majority.
+    /// Scaling down is refused: a stopped member would still count towards the quorum size.
     fn may_retire(&self, service: &ServiceFacts<'_>, _member: MemberId) -> Result<(), Reason> {
         Err(reason::cannot_shrink(service.name))
     }
 
-    /// Two members have no majority as soon as one of them is lost: it goes on to three.
+    /// Rounds up to an odd number, because two members lose their quorum if either fails.
     fn keeps_members(&self, highest: u32) -> Option<(&'static str, u32)> {
         Some(("members", highest | 1))
     }
 
-    /// Only with a majority that can agree on the change, and one change at a time.
+    /// Membership changes need a quorum, and are made one at a time.
     fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         if alone::is_alone(service) {
             return alone::may_replace(service, member);
@@ -222,7 +221,7 @@ impl Lifecycle for Etcd {
         if let Some(other) = others().find(|m| m.host_up && !observe::is_in_step(m)) {
             return Err(parts::why_not_ready(service, other));
         }
-        // One without a vote takes nothing away, and holds the next one up.
+        // Replacing a non-voter cannot lose the quorum, and keeping it would block the next join.
         let votes = service.members.iter().any(|m| m.member == member && join::has_vote(service, m));
         if !votes && others().any(observe::is_in_step) {
             return Ok(());
@@ -256,7 +255,7 @@ impl Procedures for Etcd {
         }
     }
 
-    /// The hosts that were gone are back, and there is a majority; or a new member runs at last.
+    /// A paused quorum recovery ends if the lost hosts return, and a paused join continues once the new member runs.
     fn resumes_automatically(&self, service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
         match procedure.name.as_str() {
             anew::NAME => true,

@@ -1,4 +1,4 @@
-//! What an etcd member's probes mean: role, readiness, alarm, size of its file. Quantised: the same condition gives the same value.
+//! Derives an etcd member's role, readiness, alarm and file size from its probes. Sizes are rounded to limit state changes.
 
 use muster_model::observed::MemberStatus;
 use muster_state::model::observed::Observed;
@@ -8,17 +8,17 @@ use super::render::QUOTA;
 use super::{LEADER, LEARNER};
 use crate::kind::{MemberFacts, ServiceFacts, parts};
 
-/// The alarm of a file that has reached its quota: etcd takes no writes until it is lifted.
+/// The alarm for a database file that has reached its quota. etcd rejects writes until it is disarmed.
 pub const NOSPACE: &str = "NOSPACE";
-/// What operators read then.
+/// The member's status detail during that alarm.
 const FULL: &str = "alarm NOSPACE: database quota exceeded, writes are rejected; space is reclaimed automatically once \
                     all members are available";
-/// The fact that an alarm is raised, and which.
+/// Fact key: the active alarm.
 const ALARM: &str = "alarm";
-/// The facts how large the file is and how much of it holds keys, in MiB.
+/// Fact keys: the size of the database file and of its used part, in MiB.
 const ON_DISK: &str = "on-disk";
 const IN_USE: &str = "in-use";
-/// Sizes enter State in steps of this many MiB: the few that Patroni needs never reach the first one.
+/// The granularity of stored sizes, in MiB. Patroni's keys alone stay below the first step.
 const STEP: u64 = 32;
 
 pub fn interpret(status: &MemberStatus) -> Observed {
@@ -30,7 +30,7 @@ pub fn interpret(status: &MemberStatus) -> Observed {
     let body = parts::answer_json(status, "status").unwrap_or_default();
     let me = &body["header"]["member_id"];
     seen.system_id = me.as_str().map(str::to_owned);
-    // Absent or "0" while there is no leader; the gateway leaves zeroes out.
+    // Without a leader, `leader` is "0" or missing, because the JSON gateway omits zero values.
     let learner = body["isLearner"] == true;
     let leader = Some(&body["leader"]).filter(|id| id.as_str().is_some_and(|id| id != "0"));
     let role = |id| match (id == me, learner) {
@@ -38,11 +38,11 @@ pub fn interpret(status: &MemberStatus) -> Observed {
         (false, true) => LEARNER,
         (false, false) => "follower",
     };
-    // One without a vote is that also while nobody leads.
+    // A learner keeps its role while there is no leader.
     seen.role = leader.map(role).or_else(|| learner.then_some(LEARNER)).map(str::to_owned);
     let alarm = parts::answer_json(status, "alarm")
         .and_then(|body| Some(body["alarms"].as_array()?.first()?["alarm"].as_str()?.to_owned()));
-    // A full file keeps nobody from being in step.
+    // A member can be synced during a NOSPACE alarm.
     seen.caught_up = healthy && leader.is_some() && !learner;
     seen.ready = seen.caught_up && alarm.is_none();
     seen.writes = Some(seen.ready);
@@ -59,7 +59,7 @@ pub fn interpret(status: &MemberStatus) -> Observed {
     seen
 }
 
-/// Never more free than there is: what is on disk is rounded down, what is in use up.
+/// Rounds the file size down and the used size up, so that reclaimable space is never overstated.
 fn sizes(status: &Value) -> Option<[(String, String); 2]> {
     let mib = |field: &str| Some(status[field].as_str()?.parse::<u64>().ok()? / parts::MIB);
     let (on_disk, in_use) = (mib("dbSize")? / STEP * STEP, (mib("dbSizeInUse")? / STEP + 1) * STEP);
@@ -67,24 +67,24 @@ fn sizes(status: &Value) -> Option<[(String, String); 2]> {
     (on_disk > 0).then(|| [fact(ON_DISK, on_disk), fact(IN_USE, in_use.min(on_disk))])
 }
 
-/// How large the member's file is and how much of it is in use, as far as that is worth a word.
+/// The size of the member's database file and of its used part, in bytes. `None` below `STEP` MiB.
 pub fn size_of(member: &MemberFacts) -> Option<(u64, u64)> {
     let seen = member.seen.as_ref()?;
     let bytes = |key: &str| Some(seen.facts.get(key)?.parse::<u64>().ok()? * parts::MIB);
     Some((bytes(ON_DISK)?, bytes(IN_USE)?))
 }
 
-/// Has, or nearly has, everything, whether etcd takes writes or not.
+/// Whether the member is a healthy voter with a leader, even if a NOSPACE alarm blocks writes.
 pub fn is_in_step(member: &MemberFacts) -> bool {
     member.seen.as_ref().is_some_and(|seen| seen.caught_up)
 }
 
-/// Its cluster takes no writes because a file is full.
+/// Whether the member reports the NOSPACE alarm.
 pub fn is_full(member: &MemberFacts) -> bool {
     member.seen.as_ref().and_then(|seen| seen.facts.get(ALARM)).is_some_and(|alarm| alarm == NOSPACE)
 }
 
-/// For operators: the largest file, once one is worth a word.
+/// The status line about the largest database file. `None` if all are below `STEP` MiB.
 pub fn largest(service: &ServiceFacts<'_>) -> Option<String> {
     let (on_disk, in_use) = service.members.iter().filter_map(size_of).max()?;
     let mib = |bytes: u64| bytes / parts::MIB;

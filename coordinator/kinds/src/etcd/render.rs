@@ -1,4 +1,4 @@
-//! An etcd member's container: files, ports, probes. Decides nothing about when it starts.
+//! Renders an etcd member's container: its files, ports and probes.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,13 @@ use super::{CLIENT_PORT, Settings};
 use crate::kind::correction::{Part, Severity};
 use crate::kind::{Correction, Peer, RenderContext, parts};
 
-/// The server's program, and what it reads.
 pub const SERVER: &str = "/usr/local/bin/etcd";
 pub const CONFIG: &str = "/muster/etcd.yaml";
 const TEMPLATE: &str = include_str!("etcd.yaml");
 pub const PEER_PORT: u16 = 2380;
-/// Whether the member is in step with a majority, also while nothing can be written because a file is full.
+/// The health check. It needs a quorum, but passes during a NOSPACE alarm.
 pub const HEALTH: &str = "/health?exclude=NOSPACE";
-/// Largest file of a member in bytes; from there on etcd takes no writes.
+/// The size of the database file, in bytes, at which etcd rejects writes.
 pub const QUOTA: u64 = 512 * parts::MIB;
 /// User and group of the image.
 const USER: UserIds = UserIds { uid: 2379, gid: 2379 };
@@ -105,10 +104,10 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         .replace("@NAME@", &name(context.me))
         .replace("@ADDRESS@", &address(context.me).to_string())
         .replace("@CLUSTER@", &cluster.join(","))
-        // Two platforms, or two services of one, never mix, whatever addresses they use.
+        // A unique token keeps the clusters of different services or platforms apart, even if addresses are reused.
         .replace("@TOKEN@", &format!("{}-{}", context.platform_id, context.service))
         .replace("@TIMERS@", if has_fast_timers(context, settings) { FAST_TIMERS } else { SLOW_TIMERS })
         .replace("@QUOTA@", &QUOTA.to_string())
-        // The successor of the only one finds nobody to join.
+        // The replacement of the only member has no cluster to join.
         .replace("@STATE@", if context.joins_existing && cluster.len() > 1 { "existing" } else { "new" })
 }

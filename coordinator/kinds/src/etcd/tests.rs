@@ -136,7 +136,7 @@ fn all_start_together_and_are_touched_one_by_one_leader_last() {
     assert_eq!(Etcd.health(&facts(&service, &spec, members)).word, HealthWord::Down);
 }
 
-/// Member 3 is let in.
+/// The procedure that adds member 3.
 fn joining() -> Procedure {
     Procedure {
         name: join::JOIN.to_owned(),
@@ -146,7 +146,7 @@ fn joining() -> Procedure {
     }
 }
 
-/// Its image was pushed after the wait for it was over, say.
+/// For example, its image was pushed only after the operation had paused.
 #[test]
 fn a_new_member_that_starts_late_gets_its_vote_without_an_operator() {
     let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));

@@ -31,22 +31,22 @@ use crate::kind::{
 pub use render::AGAIN;
 pub use targets::{Exported, exported, is_exporter};
 
-/// Most members that a service has.
+/// The upper bound on a service's members.
 const SLOTS_MAX: usize = 1_000;
 
 /// The kind `exporter`.
 pub struct Exporter;
 
-/// Its settings, written by its owner's kind.
+/// The settings, which the owner's kind generates.
 struct Settings {
-    /// Where the members are that are asked.
+    /// The network of the monitored members.
     network: Name,
-    /// Where the answers are served.
+    /// The network in which the metrics are served.
     readers: Name,
     image: String,
     port: u16,
     slots: Vec<u32>,
-    /// What it hands on, if it is a relay.
+    /// The endpoints that a relay forwards. Empty for other exporters.
     pages: Vec<Page>,
 }
 
@@ -70,7 +70,7 @@ impl Settings {
         (Self { network, readers, image, port, slots, pages }, fields.finish())
     }
 
-    /// The readers' network first: there its probe asks, too.
+    /// The scrapers' network comes first, because probes use the first network.
     fn networks(&self) -> Vec<Name> {
         let mut networks = vec![self.readers.clone()];
         networks.extend((self.network != self.readers).then(|| self.network.clone()));
@@ -78,7 +78,7 @@ impl Settings {
     }
 }
 
-/// The child of a service with these slots, whose programs serve at `port`.
+/// The child service with an exporter for each of these slots, listening on `port`.
 pub fn child(owner: &ServiceSpec, metrics: &Metrics, network: &Name, slots: Vec<u32>, port: u16) -> Child {
     let own = json!({
         "network": network,
@@ -89,7 +89,7 @@ pub fn child(owner: &ServiceSpec, metrics: &Metrics, network: &Name, slots: Vec<
     });
     let spec = ServiceSpec {
         kind: parts::known_name("exporter"),
-        // Where a member is, its program may be too, whatever zones the others are in.
+        // An exporter follows its member, so it is not spread across zones itself.
         place: PlaceSpec { spread: FailureDomain::default(), ..owner.place.clone() },
         survive: None,
         resources: Default::default(),
@@ -150,7 +150,7 @@ impl Kind for Exporter {
         render::render(context, Settings::of(context.spec))
     }
 
-    /// Ready = it answers; whether it reaches its member is for whoever reads its answer, which says so.
+    /// An exporter is ready if it responds. Its metrics show whether it can reach its member.
     fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         let mut seen = parts::observed(status);
         seen.ready = seen.running && parts::answer(status, "alive").is_some_and(|answer| answer.ok);
@@ -158,7 +158,7 @@ impl Kind for Exporter {
         seen
     }
 
-    /// Never worse than degraded: what it looks at serves all the same.
+    /// At worst degraded, because the monitored service is not affected.
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
         let health = parts::stateless_health(service);
         let word = match health.word {
@@ -188,7 +188,7 @@ impl Lifecycle for Exporter {
 }
 
 impl Provider for Exporter {
-    /// What Prometheus reads.
+    /// The URLs that Prometheus scrapes.
     fn endpoints(
         &self,
         _name: &Name,

@@ -1,4 +1,4 @@
-//! Pages of metrics that members serve themselves, handed on one by one: whoever reads them reaches nothing else of a member.
+//! Relays forward the members' own metrics endpoints, so that a scraper can reach nothing else on those ports.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,26 +16,23 @@ use crate::haproxy;
 use crate::kind::metrics::{Metrics, Source};
 use crate::kind::{Child, Peer, Used, parts};
 
-/// Port of the relays.
 const PORT: u16 = 9290;
-/// Enough for one thread that hands pages on; the other exporters need more.
+/// Enough for a single-threaded proxy. Other exporters need more.
 const MEMORY: Size = Size(32 * parts::MIB);
-/// Where a relay's own settings are.
+/// The relay's configuration file.
 const FILE: &str = "/muster/relay.cfg";
 const TEMPLATE: &str = include_str!("relay.cfg");
 
-/// A page that each member of a service serves itself.
+/// A metrics endpoint that each member of a service has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Page {
-    /// The service, one of the relays' own family.
+    /// A service in the relays' service group.
     pub service: Name,
-    /// What tells of itself there: `etcd`, `patroni`, ...
+    /// The component that serves it, such as `etcd` or `patroni`.
     pub engine: Name,
-    /// Port of the members.
     pub port: u16,
-    /// Path there.
     pub path: String,
-    /// It says the same at each member: one is enough to read.
+    /// All members serve the same metrics, so only one is scraped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub common: bool,
 }
@@ -47,19 +44,19 @@ impl Page {
         Self { service, engine, port, path, common: false }
     }
 
-    /// `/metrics` of the members of an owner's child; absent if that cannot have its name.
+    /// `/metrics` of a child service's members. `None` if the child's name would be invalid.
     pub fn of_child(owner: &Name, role: &str, engine: &str, port: u16) -> Option<Self> {
         let service = Name::new(format!("{owner}-{role}")).ok()?;
         Some(Self::new(service, engine, port))
     }
 
-    /// The path under which a relay hands on what the member in this slot says.
+    /// The relay's path for the member in this slot.
     pub(super) fn at(&self, slot: u32) -> String {
         format!("/{}/{}/{slot}", self.engine, self.service)
     }
 }
 
-/// The relays of a service, one beside each member in these slots; each hands on all pages.
+/// The child service with a relay next to each of these slots. Every relay forwards all endpoints.
 pub fn child(
     owner: &ServiceSpec,
     metrics: &Metrics,
@@ -75,7 +72,7 @@ pub fn child(
     Child { role: parts::known_name("relay"), ..child }
 }
 
-/// The relays of a service that has proxies and nothing else that serves such a page.
+/// The relays of a service in which only the proxies have metrics endpoints.
 pub fn of_proxies(name: &Name, owner: &ServiceSpec, metrics: &Metrics, network: &Name, image: &str) -> Child {
     child(owner, metrics, network, image, vec![1, 2], haproxy::page(name).into_iter().collect())
 }
@@ -106,7 +103,7 @@ pub(super) fn source(settings: &Settings, served: &BTreeMap<Name, Used<'_>>) -> 
     }
 }
 
-/// Where each page is read: through the relay on its member's host, so that another host's loss hides nothing of it.
+/// The scrape URLs. Each prefers the relay on its member's host, so that it does not depend on another host.
 pub(super) fn urls(settings: &Settings, relays: &[Peer], served: &BTreeMap<Name, Vec<Peer>>) -> Vec<String> {
     let mut urls = Vec::new();
     for page in &settings.pages {

@@ -1,4 +1,4 @@
-//! The container of a program that serves one member's metrics. Decides nothing.
+//! Renders the container of one member's metrics exporter.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::kind::{Peer, RenderContext, parts};
 
 /// User and group of the image.
 const USER: UserIds = UserIds { uid: 9187, gid: 9187 };
-/// The action that lets the program begin anew: it reads its files at its start only. Its agent starts it again at once.
+/// The action that restarts the exporter, which reads its files only at startup.
 pub const AGAIN: &str = "again";
 
 pub const LIMITS: Limits =
@@ -53,8 +53,8 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     }
 }
 
-/// What the owner's kind says of its member in this slot. Before that one has a place there is nobody to ask, which the
-/// program says as long as it is so.
+/// The exporter configuration from the owner's kind. Until the monitored member is placed, the exporter reports it as
+/// unreachable.
 fn source(context: &RenderContext<'_>) -> Source {
     let said = context.owner.and_then(|(name, spec, members)| {
         let nobody = Peer { addresses: BTreeMap::new(), ..context.me.clone() };

@@ -42,14 +42,14 @@ fn all_of_them_gone_is_no_more_than_degraded_and_stops_nothing() {
     assert_eq!(health(true, true), HealthWord::Healthy);
     assert_eq!(health(true, false), HealthWord::Degraded);
     assert_eq!(health(false, false), HealthWord::Degraded);
-    // An image that is nowhere: its agents say so.
+    // The agents report a missing image.
     let none = |missing| {
         let unmade = |slot| crate::kind::MemberFacts { seen: None, missing, ..member(slot, "", false) };
         Exporter.health(&facts(&it, &spec, vec![unmade(1), unmade(2)]))
     };
     assert_eq!((none(false).word, none(true).word), (HealthWord::Unknown, HealthWord::Degraded));
     assert_eq!(none(true).reasons[0].codes().last(), Some("container-not-created"));
-    // The ones before serve on.
+    // The previous containers keep serving.
     let kept = |slot| crate::kind::MemberFacts { seen: None, kept: true, ..member(slot, "", false) };
     let health = crate::kind::parts::stateless_health(&facts(&it, &spec, vec![kept(1), kept(2)]));
     assert_eq!(health.word, HealthWord::Degraded);
@@ -63,7 +63,7 @@ fn it_is_ready_when_it_answers() {
     assert!(!seen(false).ready);
 }
 
-/// Every kind that has them, and modes whose slots are numbered differently.
+/// The kinds with exporters, in each mode that numbers its slots differently.
 const WATCHED: [&str; 6] = [
     r#"{"kind":"postgres","members":5,"metrics":true}"#,
     r#"{"kind":"mariadb","metrics":true}"#,
@@ -138,7 +138,7 @@ fn a_new_ca_has_those_begin_anew_that_ask_over_tls() {
     assert_eq!(ca.on_change, OnChange::Reload(AGAIN.to_owned()));
 }
 
-/// What has members that serve their metrics themselves, and whose pages its relays hand on.
+/// Services with their own metrics endpoints, and the endpoints that their relays forward.
 const RELAYED: [(&str, &[&str]); 6] = [
     (WATCHED[0], &["patroni it", "etcd it-etcd", "haproxy it-proxy"]),
     (r#"{"kind":"postgres","mode":"single","metrics":true}"#, &["patroni it", "etcd it-etcd"]),
@@ -161,7 +161,7 @@ fn what_members_serve_themselves_is_relayed() {
         assert_eq!(pages.collect::<Vec<_>>(), wanted, "{json}");
         assert!(relay(&json.replace(",\"metrics\":true", "")).is_none(), "{json}");
     }
-    // They have no proxies, or none that tell.
+    // These have no proxies, or none with metrics.
     for json in [WATCHED[2], WATCHED[3], WATCHED[5]] {
         assert!(relay(json).is_none(), "{json}");
     }
@@ -176,7 +176,7 @@ fn a_relay_hands_on_pages_and_nothing_else() {
     let rendered = relays_of(owner_of(r#"{"kind":"postgres","metrics":true}"#)).render(0);
     compare("exporter/relay", &rendered);
     let config = &rendered.files[0].content;
-    // Patroni and etcd do what they are asked on the same ports.
+    // Patroni and etcd accept administrative requests on the same ports.
     let ways: Vec<_> = config.lines().filter(|line| line.contains("set-path")).collect();
     assert!(ways.len() == 8 && ways.iter().all(|line| line.trim() == "http-request set-path /metrics"));
     assert!(config.contains("default_backend none") && !config.contains("${secret"), "{config}");
@@ -196,7 +196,7 @@ fn each_page_is_read_through_the_relay_on_its_members_host() {
     let urls = read(&scene.peers);
     assert_eq!(urls[0], "1:9290/patroni/orders/1");
     assert_eq!(urls[4], "2:9290/etcd/orders-etcd/2");
-    // The first proxy is on the second host; the second one is where no relay is.
+    // The first proxy is on the second host. The other proxy's host has no relay.
     assert_eq!(urls[6..], ["2:9290/haproxy/orders-proxy/1", "1:9290/haproxy/orders-proxy/3"]);
     assert_eq!(read(&scene.peers[2..])[0], "3:9290/patroni/orders/1");
     assert!(read(&[]).is_empty());

@@ -23,7 +23,6 @@ const DRAIN_MS_MAX: u64 = 120_000;
 /// The settings of a gateway.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The image.
     pub image: String,
     /// The number of members, one per host.
     pub replicas: u32,

@@ -1,4 +1,4 @@
-//! HAProxy in front of another service: stable addresses that find the members that serve. What they are is the owner's.
+//! The kind `haproxy`: stable addresses that route to another service's healthy members. The owner defines the listeners.
 
 mod defaults_1;
 mod render;
@@ -34,10 +34,10 @@ pub(crate) fn image(defaults: Defaults) -> &'static str {
     defaults_1::image(defaults).unwrap_or("muster/haproxy:3.0")
 }
 
-/// Longest of its own words about its write path that are shown.
+/// The length limit of the write check's response in a member's status.
 const DETAIL_MAX: usize = 40;
 
-/// What a service's proxies tell of themselves; absent if they cannot have their name.
+/// The metrics endpoint of a service's proxies. `None` if the child service's name would be invalid.
 pub fn page(owner: &Name) -> Option<Page> {
     Page::of_child(owner, "proxy", "haproxy", HEALTH_PORT)
 }
@@ -45,7 +45,6 @@ pub fn page(owner: &Name) -> Option<Page> {
 /// The kind `haproxy`.
 pub struct Haproxy;
 
-/// Its settings.
 struct Settings {
     replicas: u32,
     network: Name,
@@ -129,7 +128,7 @@ impl Kind for Haproxy {
         Some(watchdog::of_proxy(HEALTH_PORT, "alive", rendered))
     }
 
-    /// Ready = it works; whether anybody serves behind it is its owner's health, and holds up no update of it.
+    /// A proxy is ready if it responds. Missing backends count against its owner's health, and do not block its update.
     fn interpret(&self, _spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         let mut seen = parts::observed(status);
         if !seen.running {

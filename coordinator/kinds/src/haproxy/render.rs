@@ -1,4 +1,4 @@
-//! A proxy's container: the listeners that the owner's kind wants. Decides nothing.
+//! Renders a proxy's container, with the listeners that its owner's kind defines.
 
 use crate::Kind;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::kind::{RenderContext, parts, publish, tls};
 const TEMPLATE: &str = include_str!("haproxy-2.cfg");
 const HOLD: &str = include_str!("hold.lua");
 const HOLD_AT: &str = "/muster/hold.lua";
-/// Where a proxy says how it is.
+/// The port of the health and metrics endpoints.
 pub const HEALTH_PORT: u16 = 8404;
 const METRICS: &str = "    http-request use-service prometheus-exporter if { path /metrics }\n";
 /// User and group of the image.
@@ -44,7 +44,7 @@ pub fn limits(spec: &ServiceSpec, settings: &Settings) -> Limits {
 pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     let front = front(context);
     let ask = |path: &str| Ask::Http(parts::http("GET", HEALTH_PORT, path));
-    // Its first process is the master; it checks the new file and keeps the old processes if that is bad.
+    // The first process is HAProxy's master, which keeps the old workers if the new configuration is invalid.
     let reload =
         ActionSpec { guard: None, run: Act::Signal { signal: "SIGUSR2".to_owned() }, timeout_ms: 5_000 };
     let reloaded =
@@ -88,7 +88,7 @@ fn open(port: Port, listener: &Listener) -> PortSpec {
     PortSpec { only: listener.only.clone(), ..parts::port(port.number(), Audience::Network) }
 }
 
-/// What the owner's kind wants; nothing if there is no owner, or it wants no proxy.
+/// The owner's proxy configuration. Empty if there is no owner or it defines none.
 fn front(context: &RenderContext<'_>) -> Front {
     let Some((name, spec, members)) = context.owner else { return Front::default() };
     kind(spec.kind.as_str())

@@ -13,7 +13,7 @@ fn members_are_rendered_as_the_golden_files_say() {
     compare("haproxy/ha-1", &scene.render(0));
 }
 
-/// A Galera writer that hands over waits until each proxy has let go of it, and knows that by counting its own refusals.
+/// In a switchover, the Galera writer counts its failed health checks to know when each proxy has marked it down.
 #[test]
 fn a_member_of_galera_counts_as_many_refusals_as_a_proxy_takes() {
     let number_after = |text: &str, words: &str| -> u32 {

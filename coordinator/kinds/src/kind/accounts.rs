@@ -7,24 +7,20 @@ use serde::Serialize;
 use super::claims;
 use super::settings::Fields;
 
-/// User and database of a service that names none.
+/// The default name of the user and the database.
 const DEFAULT_USER: &str = "app";
 const USERS_MAX: usize = 100;
 
 /// Names that belong to the server or the platform.
 pub struct Reserved {
-    /// Users.
     pub users: &'static [&'static str],
-    /// Beginnings of users' names.
+    /// Prefixes of user names.
     pub prefixes: &'static [&'static str],
-    /// Databases.
     pub databases: &'static [&'static str],
 }
 
-/// A database and who owns it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Database {
-    /// Its name.
     pub name: String,
     /// A user of the service.
     pub owner: String,
@@ -113,7 +109,7 @@ pub fn databases_with<T>(
         return (databases, options);
     }
     let owner = users.first().cloned().unwrap_or_else(|| DEFAULT_USER.to_owned());
-    // A name that no user may have is refused above, and once is enough.
+    // A reserved user name has already been reported.
     if reserved.databases.contains(&owner.as_str()) && !reserved.users.contains(&owner.as_str()) {
         fields.problem(
             "databases",

@@ -20,7 +20,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// At this path below the service.
+    /// `path` is relative to the service.
     pub fn new(path: &str, message: impl Into<String>, help: impl Into<String>) -> Self {
         Self { path: path.to_owned(), message: message.into(), help: help.into() }
     }

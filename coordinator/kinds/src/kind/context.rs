@@ -14,16 +14,14 @@ use super::routing::Routing;
 /// A member as its peers see it when they are rendered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Peer {
-    /// Slot index.
     pub slot: u32,
-    /// Member number.
     pub member: MemberId,
     /// Name of its host.
     pub host: Name,
     /// Addresses by network.
     pub addresses: BTreeMap<Name, Ipv4Addr>,
-    /// It is rendered with a certificate for its clients. Only connection strings may depend on it: it is no input of a
-    /// rendering, or members would be rendered because they were.
+    /// Whether the member is rendered with a server certificate. Only connection strings may depend on this. It is not a
+    /// rendering input, or one rendering would trigger another.
     #[serde(skip)]
     pub tls: bool,
 }
@@ -35,9 +33,7 @@ pub struct RenderContext<'a> {
     pub platform_id: &'a str,
     /// The whole spec, for networks.
     pub platform: &'a PlatformSpec,
-    /// The service.
     pub service: &'a Name,
-    /// Its spec.
     pub spec: &'a ServiceSpec,
     /// The member to render.
     pub me: &'a Peer,
@@ -65,10 +61,9 @@ pub struct RenderContext<'a> {
     pub backup_keys: &'a [Name],
 }
 
-/// A service that another one connects to, as that one is rendered.
+/// A service that the rendered one connects to.
 #[derive(Debug, Clone)]
 pub struct Used<'a> {
-    /// Its spec.
     pub spec: &'a ServiceSpec,
     /// Its placed members by slot.
     pub peers: Vec<Peer>,

@@ -16,7 +16,6 @@ pub const PATH_LEN_MAX: usize = 256;
 /// Where a member serves metrics over HTTP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetricsPage {
-    /// The port.
     pub port: u16,
     /// The path, with its query.
     pub path: String,

@@ -10,13 +10,13 @@ use muster_model::reason::Reason;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum WriterEngine {
-    /// Rows of PostgreSQL.
+    /// Writes rows.
     Postgres,
-    /// Rows of MariaDB.
+    /// Writes rows.
     Mariadb,
-    /// Keys of Redis.
+    /// Writes keys.
     Redis,
-    /// Objects of S3.
+    /// Writes objects.
     S3,
     /// Requests to an app through its gateway.
     Http,

@@ -10,56 +10,52 @@ use muster_model::view::Scheduling;
 use muster_state::model::observed::Observed;
 use muster_state::state::SecretRow;
 
-/// One member as decisions see it.
+/// The view of a member that its kind decides on.
 #[derive(Debug, Clone)]
 pub struct MemberFacts {
-    /// Slot index.
     pub slot: u32,
-    /// Its number.
     pub member: MemberId,
-    /// Its host.
     pub host: HostId,
-    /// Name of the host.
     pub host_name: Name,
-    /// The host's agent beats, and its members are not stopped for maintenance.
+    /// The host's agent sends heartbeats, and its members are not stopped for maintenance.
     pub host_up: bool,
-    /// Since when that is so.
+    /// When the host last went up or down.
     pub host_since: Timestamp,
-    /// Whether the host takes members, or is about to be emptied or stopped.
+    /// Whether the host is open, cordoned, draining or in maintenance.
     pub scheduling: Scheduling,
     /// Its addresses by network.
     pub addresses: BTreeMap<Name, Ipv4Addr>,
-    /// It was placed when the cluster existed already.
+    /// It was placed after the cluster was formed.
     pub joins_existing: bool,
-    /// Since when it was last seen like this.
+    /// When its observed status last changed.
     pub seen_since: Timestamp,
     /// When its container was first seen after its last start: compared with other times of the log, never with
     /// [`ServiceFacts::now`].
     pub first_seen: Timestamp,
-    /// Since when it has run, as far as whoever leads can say: this is what [`ServiceFacts::now`] is compared with, never
+    /// Since when it has been running, by the current leader's clock. Compare [`ServiceFacts::now`] with this, never with
     /// [`Observed::started_at`].
     pub runs_since: Timestamp,
-    /// Its plan says run.
+    /// Its desired state is running.
     pub started: bool,
-    /// Revision of its rendered plan.
+    /// The revision of its rendering.
     pub revision: Revision,
-    /// Its container is made of the newest rendering.
+    /// Its container has the newest rendering.
     pub current: bool,
     /// [`super::Lifecycle::variant`] of its rendered plan; while its agent refuses to stop what ran before, a text that no other member has.
     pub variant: String,
-    /// What was seen, only if it belongs to the present revision and the host is up; otherwise absent = unknown.
+    /// Its observed status. `None` if it is unknown, belongs to an earlier revision, or its host is down.
     pub seen: Option<Observed>,
-    /// It is not to run, and its agent, knowing that, confirmed that no container of it does, of whatever revision or none.
+    /// Its agent has received the order to stop it, and confirmed that no container of any revision is running.
     pub stopped: bool,
-    /// It is to run, and its agent has no container of it and cannot make one.
+    /// It should run, but its agent has no container for it and cannot create one.
     pub missing: bool,
-    /// It had data: an empty directory is a loss, not a new member's.
+    /// It has had data, so an empty data directory means data loss.
     pub had_data: bool,
-    /// It had data, and that is gone: nothing is lost with it any more, and it does not start by itself.
+    /// Its data is gone. It does not start automatically, and replacing it loses nothing more.
     pub lost: bool,
-    /// An earlier container of it runs on and serves, because its agent cannot make the present one.
+    /// Its previous container still serves, because its agent cannot create the new one.
     pub kept: bool,
-    /// Its peers are to have nothing to do with it.
+    /// Set while it is fenced off from its peers.
     pub shut_out: Option<ShutOut>,
     /// It is an old primary that the other hosts refuse until its agent confirms a restart.
     pub fenced: bool,
@@ -68,41 +64,39 @@ pub struct MemberFacts {
     pub awaited_until: Option<Timestamp>,
 }
 
-/// A member that is about to be given up.
+/// The fencing of a member that is about to be retired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShutOut {
-    /// Since when its peers are to refuse it.
+    /// When its peers' hosts were ordered to block it.
     pub since: Timestamp,
-    /// The host of every other member says that it does.
+    /// All those hosts have confirmed that they block it.
     pub by_all: bool,
 }
 
-/// One service as decisions see it.
+/// The view of a service that its kind decides on.
 #[derive(Debug, Clone)]
 pub struct ServiceFacts<'a> {
-    /// Its name.
     pub name: &'a Name,
-    /// Its spec.
     pub spec: &'a ServiceSpec,
     /// Newest revision.
     pub revision: Revision,
-    /// Slots wanted.
+    /// The desired number of members.
     pub slots: u32,
     /// See [`super::Policy::per_host`].
     pub per_host: bool,
     /// Placed members by slot.
     pub members: Vec<MemberFacts>,
-    /// Members that run on beside those until whoever was given their slot serves.
+    /// Members that keep running until their replacements serve.
     pub outgoing: Vec<MemberFacts>,
     /// Child services by role.
     pub children: BTreeMap<Name, Self>,
-    /// Placed members of the service that brought this one along; empty without one.
+    /// The owner's placed members. Empty unless this is a child service.
     pub owner_members: Vec<MemberFacts>,
-    /// The cluster was formed once: a recorded one-shot, never undone.
+    /// The cluster has been bootstrapped. This is never reset.
     pub formed: bool,
-    /// Facts that its kind recorded for good.
+    /// Values that the kind has stored in the state.
     pub records: &'a BTreeMap<String, String>,
-    /// Sealed secrets of the platform by full name: that they exist, and their versions.
+    /// The platform's secrets by full name. Their values are sealed, so only their existence and versions are of use.
     pub secrets: &'a BTreeMap<String, SecretRow>,
     /// Number of hosts that are up.
     pub hosts_up: usize,

@@ -14,11 +14,9 @@ use super::{MemberFacts, ServiceFacts};
 /// A service, and a host of its members that went down.
 #[derive(Debug)]
 pub struct HostLoss<'a> {
-    /// The service.
     pub service: &'a ServiceFacts<'a>,
-    /// The platform's id.
     pub platform_id: &'a str,
-    /// The host.
+    /// The lost host.
     pub host: &'a HostId,
     /// The service's members on that host whose last report had a primary role, with that report.
     pub last_seen: BTreeMap<MemberId, &'a Observed>,
@@ -33,7 +31,6 @@ pub enum Promotion {
     Task {
         /// Identifies the outcome.
         label: String,
-        /// The task.
         task: Box<TaskDraft>,
     },
     /// Wait for an observation.

@@ -19,23 +19,23 @@ pub const CONNECTIONS_MAX: u64 = 100_000;
 /// Added to a server's limit, so that clients beyond it get the server's own error.
 const CONNECTIONS_MARGIN: u64 = 100;
 
-/// Everything that the proxies of one service serve.
+/// The configuration of a service's proxies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Front {
     /// The addresses that clients use.
     pub listeners: Vec<Listener>,
-    /// What the proxy answers for its owner's write path.
+    /// The proxy's health check of its owner's write path.
     pub vital: Option<Vital>,
-    /// Listeners may hold requests, by [`hold`].
+    /// Whether any listener delays requests with [`hold`].
     pub holds: bool,
-    /// The proxies tell their metrics, beside how they are.
+    /// Whether the proxies serve metrics on their health port.
     pub metrics: bool,
     /// The owner's generation. In the first, two failed checks end a server's sessions; later, its [`Role`] decides.
     pub defaults: Defaults,
 }
 
 impl Front {
-    /// Some listener needs the owner's certificate.
+    /// Whether any listener terminates TLS, and so needs the owner's certificate.
     pub fn ends_tls(&self) -> bool {
         self.listeners
             .iter()
@@ -44,7 +44,7 @@ impl Front {
     }
 }
 
-/// The proxies of a service, as its child: where it may be placed they may be too.
+/// The child service of the proxies. It inherits the owner's placement rules.
 pub fn child(owner: &ServiceSpec, network: &Name, replicas: u32, image: &str) -> Child {
     let own = json!({ "network": network, "replicas": replicas, "image": image });
     let spec = ServiceSpec {
@@ -86,18 +86,17 @@ pub fn parameter(value: Option<&Value>) -> u64 {
     value.and_then(|value| value.as_u64().or_else(|| value.as_str()?.trim().parse().ok())).unwrap_or(0)
 }
 
-/// The line by which a listener holds requests that fulfil `condition` while it has fewer than `need` servers; they go on as
-/// soon as it has, or after a few seconds as they are.
+/// The directive that delays requests matching `condition` while the listener has fewer than `need` servers, for at most a
+/// few seconds.
 pub fn hold(listener: &str, need: u32, condition: &str) -> String {
     format!("http-request lua.hold {listener} {need} if {condition} {{ nbsrv({listener}) lt {need} }}")
 }
 
-/// The write path as seen from a proxy: it stands while `listener` has a server.
+/// The write path's health check, which passes while `listener` has a healthy server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vital {
-    /// Name of the listener.
     pub listener: &'static str,
-    /// Answer while it has a server.
+    /// The response while the check passes.
     pub stands: &'static str,
     /// Answer while it has none; shown to operators as `reports ...`.
     pub fails: &'static str,
@@ -106,19 +105,17 @@ pub struct Vital {
 /// One address that clients use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, unique in the front.
+    /// Must be unique among the proxy's listeners.
     pub name: &'static str,
     /// Its ports; none of them twice in a front. Without ports, it is a backend that other listeners refer to.
     pub ports: Vec<Port>,
-    /// The one network in which it may be reached; absent = each that the proxies join.
+    /// Restricts it to one of the proxies' networks.
     pub only: Option<Name>,
-    /// What it understands of the traffic.
     pub mode: Mode,
-    /// Why it is as it is, for whoever reads the file; one line.
+    /// A one-line comment for the configuration file.
     pub note: &'static str,
-    /// Lines of the proxy's own language, before the check.
+    /// HAProxy directives that precede the health check.
     pub options: Vec<String>,
-    /// How a server is asked whether it serves here.
     pub check: Check,
     /// The servers, in order.
     pub servers: Vec<Server>,
@@ -145,14 +142,13 @@ pub enum Role {
 /// A port of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Port {
-    /// Traffic as it is, whatever it is.
+    /// Forwards traffic unchanged.
     Plain(u16),
-    /// TLS ends here, with the owner's certificate.
+    /// Terminates TLS with the owner's certificate.
     Secured(u16),
 }
 
 impl Port {
-    /// Its number.
     pub const fn number(self) -> u16 {
         match self {
             Self::Plain(number) | Self::Secured(number) => number,
@@ -160,42 +156,39 @@ impl Port {
     }
 }
 
-/// What a listener understands of its traffic.
+/// HAProxy's `mode` of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Bytes.
     Tcp,
-    /// HTTP requests.
     Http,
 }
 
-/// The question that decides whether a server serves.
+/// The health check of a listener's servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Check {
-    /// An HTTP request, answered with 200.
+    /// An HTTP request that must return 200.
     Http {
         /// `GET`, `OPTIONS`, ...
         method: &'static str,
         /// Path and query.
         uri: &'static str,
     },
-    /// Lines of the proxy's own language, for example `option tcp-check` and its steps.
+    /// HAProxy directives, such as `option tcp-check` and its steps.
     Lines(Vec<String>),
-    /// Not at all: what another listener, with servers of the same names, finds out holds here too.
+    /// Tracks the servers of the same names in this other listener.
     As(&'static str),
 }
 
 /// One server of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Server {
-    /// Its name: contains the member's number, so that a replacement is never taken for what it replaces.
+    /// Contains the member ID, so that a replacement is never mistaken for its predecessor.
     pub name: String,
-    /// Its address.
     pub address: Ipv4Addr,
-    /// Where clients' traffic goes.
+    /// The port for client traffic.
     pub port: u16,
-    /// Where the check asks; absent = the same port.
+    /// The port for health checks, if it differs.
     pub check_port: Option<u16>,
-    /// More words at the end of its line, for example `backup`.
+    /// Further options of the `server` line, such as `backup`.
     pub options: &'static str,
 }

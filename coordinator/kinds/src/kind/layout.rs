@@ -6,23 +6,20 @@ use muster_model::plan::Limits;
 use muster_model::spec::ServiceSpec;
 use muster_state::state::ChildOrder;
 
-/// A service that another one brings along.
+/// A child service, which its owner's kind generates.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Child {
-    /// What it is for its owner: `etcd`, `proxy`. Its name is `<owner>-<role>`.
+    /// Such as `etcd` or `proxy`. The service is named `<owner>-<role>`.
     pub role: Name,
-    /// Its spec.
     pub spec: ServiceSpec,
     /// Starts before its owner, or after it.
     pub order: ChildOrder,
 }
 
-/// A port of a host's own address. Who publishes it on one address has it on all of them.
+/// A published host port. Publishing it on one address reserves it on all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
-    /// Its number.
     pub port: u16,
-    /// Its protocol.
     pub protocol: Protocol,
 }
 
@@ -36,12 +33,12 @@ impl std::fmt::Display for HostPort {
     }
 }
 
-/// Slots whose members get hosts of their own.
+/// An anti-affinity group: slots whose members must be on different hosts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Apart {
     /// Indexes of the slots.
     pub slots: Vec<u32>,
-    /// Also once the service is formed; otherwise two may then share a host where nothing else is left.
+    /// Enforced even after the service is formed. Otherwise members may then share a host as a last resort.
     pub always: bool,
 }
 
@@ -50,7 +47,7 @@ pub struct Apart {
 pub struct Layout {
     /// Number of slots.
     pub slots: u32,
-    /// Their indexes where these tell something; empty = 1 to `slots`.
+    /// The slot indexes, if they encode something such as a shard. Empty means 1 to `slots`.
     pub numbers: Vec<u32>,
     /// Slots that do not share a host.
     pub apart: Vec<Apart>,
@@ -60,13 +57,13 @@ pub struct Layout {
     pub limits: Limits,
     /// Two members may never share a host.
     pub one_per_host: bool,
-    /// Never on a host with a member of one of these other services: their votes would be lost together.
+    /// Services whose members must be on other hosts, so that one failure does not cost two votes.
     pub never_with: Vec<Name>,
     /// Ports published on the host's own address.
     pub host_ports: Vec<HostPort>,
-    /// Has data: stays on its host, is replaced late, never refilled on suspicion.
+    /// Members have data, so they stay on their hosts and are replaced only after a delay.
     pub has_data: bool,
-    /// Runs in one place only: no second start without a confirmed stop of the first.
+    /// A slot's new member may start only after the previous one is confirmed to have stopped.
     pub exclusive: bool,
 }
 
@@ -89,7 +86,7 @@ impl Layout {
     }
 }
 
-/// A secret that the platform makes when it does not exist yet.
+/// A secret that the coordinator generates if it does not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SecretNeed {
     /// Full name, `<service>/<what>`.

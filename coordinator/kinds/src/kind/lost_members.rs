@@ -1,4 +1,4 @@
-//! Groups the members on lost hosts and the remaining ones, for questions to an operator.
+//! Divides a service's members into remaining and lost ones, for recoveries that need an operator's confirmation.
 
 use muster_model::ids::Name;
 use muster_model::time::Timestamp;
@@ -6,29 +6,29 @@ use muster_model::view::Scheduling;
 
 use super::MemberFacts;
 
-/// Who is left, and who is gone; nobody's host is just being worked on.
+/// The members of a service that has lost some of them.
 pub struct Rest<'a> {
-    /// Their hosts are up, and their data is there.
+    /// The members whose hosts are up and whose data is present.
     pub left: Vec<&'a MemberFacts>,
-    /// The others, at least one.
+    /// The other members. Never empty.
     pub gone: Vec<&'a MemberFacts>,
 }
 
 impl<'a> Rest<'a> {
-    /// Absent while nobody is gone, or one will be back when the work on its host is done.
+    /// `None` if no member is lost, or if a lost member's host is in maintenance and so is expected back.
     pub fn of(members: impl Iterator<Item = &'a MemberFacts>) -> Option<Self> {
         let (left, gone): (Vec<_>, Vec<_>) = members.partition(|member| member.host_up && !member.lost);
         let rests = gone.iter().any(|member| member.scheduling == Scheduling::Maintenance);
         (!gone.is_empty() && !rests).then_some(Self { left, gone })
     }
 
-    /// Since when all is as it is now.
+    /// The time of the last change in a remaining member's status or in the liveness of a lost member's host.
     pub fn since(&self) -> Option<Timestamp> {
         let left = self.left.iter().map(|member| member.seen_since);
         left.chain(self.gone.iter().map(|member| member.host_since)).max()
     }
 
-    /// What became of them, for people: `pg-main/2 on h2 is unreachable and pg-main/3 on h3 has lost its data`.
+    /// Describes the loss: `pg-main/2 on h2 is unreachable and pg-main/3 on h3 has lost its data`.
     pub fn fate(&self, service: &Name) -> String {
         self.names(|member| {
             let fate = if member.host_up { "has lost its data" } else { "is unreachable" };
@@ -36,7 +36,7 @@ impl<'a> Rest<'a> {
         })
     }
 
-    /// What brings them back, for people: `start h2 and restore the data directory on h3 (is its disk mounted?)`.
+    /// How to bring the lost members back: `start h2 and restore the data directory on h3 (is its disk mounted?)`.
     pub fn way_back(&self) -> String {
         self.names(|member| match member.host_up {
             true => format!("restore the data directory on {} (is its disk mounted?)", member.host_name),

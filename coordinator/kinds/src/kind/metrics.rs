@@ -9,38 +9,38 @@ use muster_model::spec::PlatformSpec;
 use super::parts;
 use super::settings::Fields;
 
-/// The image of the programs that ask databases, if the spec names none.
+/// The default image of the database exporters.
 pub const IMAGE: &str = "muster/exporters:12";
-/// Role of the child whose members ask, and the secret with which they log in, without the service's name.
+/// The role of the exporters' child service, and the name of their secret without the service prefix.
 pub const WHAT: &str = "metrics";
-/// The login of those programs, where a service has logins of its own.
+/// The exporters' database user.
 pub const USER: &str = "muster_metrics";
-/// Where a program that asks finds its password.
+/// The path of the password in an exporter's container.
 pub const PASSWORD_FILE: &str = "/muster/password";
 
-/// The settings of a service that has them.
+/// The settings of a service with `metrics: true`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Metrics {
-    /// The network from which the metrics can be read, and from no other.
+    /// The only network from which the metrics can be scraped.
     pub network: Name,
-    /// Image of the programs.
+    /// The exporters' image.
     pub image: String,
 }
 
-/// How one member is asked for its metrics, in the words of its own kind. Plain data.
+/// How to run the exporter of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
-    /// Program and arguments; it serves `/metrics` at the child's port.
+    /// The command, which must serve `/metrics` on the child service's port.
     pub command: Vec<String>,
-    /// Environment; never a secret.
+    /// Must not contain secrets.
     pub env: BTreeMap<String, String>,
     /// Files; one that changes at run time names the action [`crate::exporter::AGAIN`].
     pub files: Vec<FileSpec>,
-    /// A path that answers without asking the member; absent = there is none, and that it can be connected to is enough.
+    /// A health check path that does not query the member. Without one, a TCP check is used.
     pub alive: Option<&'static str>,
 }
 
-/// The settings `metrics`, `metrics_network` and `metrics_image`, that is `usual` if not written; absent = not wanted.
+/// Reads `metrics`, `metrics_network` and `metrics_image`, whose default is `usual`. `None` if metrics are disabled.
 pub fn settings(
     fields: &mut Fields<'_>,
     platform: Option<&PlatformSpec>,
@@ -52,7 +52,7 @@ pub fn settings(
     wanted.then_some(Metrics { network, image })
 }
 
-/// Name of the secret with which the programs of a service log in.
+/// The name of the secret with the exporters' password.
 pub fn secret(service: &Name) -> String {
     format!("{service}/{WHAT}")
 }

@@ -21,29 +21,28 @@ use super::{MemberFacts, Peer, Problem, ServiceFacts, UpdateStep};
 /// How long a new leader goes by `liveness::seen_since`: as long as anybody waits for a member before something is decided.
 pub const GETS_TO_KNOW: Millis = Millis::seconds(180);
 
-/// Members that fit, as a list of slots; empty = none.
+/// The members' slots, separated by commas.
 pub fn slots<'a>(members: impl Iterator<Item = &'a MemberFacts>) -> String {
     members.map(|member| member.slot.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// One mebibyte.
 pub const MIB: u64 = 1 << 20;
 
 /// The smallest memory limit that is accepted.
 const MEMORY_MIN: u64 = 16 * MIB;
 
-/// What a member calls itself in its engine. Contains the member's number: one that was replaced and comes back late must
-/// never be taken for the new one in its slot, least of all by itself.
+/// A member's name within its engine. It contains the member ID, so that a replaced member that returns is never mistaken
+/// for its replacement.
 pub fn member_name(service: &Name, slot: u32, member: MemberId) -> String {
     format!("{service}-{slot}-{member}")
 }
 
-/// Members that make a majority of `count`.
+/// The quorum size for `count` members.
 pub const fn majority(count: usize) -> usize {
     count / 2 + 1
 }
 
-/// The kind's default limits, with what the spec says instead.
+/// The kind's default limits, overridden by the spec's `resources`.
 pub fn limits(spec: &ServiceSpec, default: &Limits) -> Limits {
     let millis = |cpus: f64| (cpus * 1000.0).round().clamp(1.0, f64::from(u32::MAX)) as u32;
     Limits {
@@ -54,7 +53,7 @@ pub fn limits(spec: &ServiceSpec, default: &Limits) -> Limits {
     }
 }
 
-/// Judges the limits; `memory_min` is what the kind cannot run without.
+/// Validates `resources`. `memory_min` is the least memory that the kind needs.
 pub fn judge_resources(spec: &ServiceSpec, memory_min: u64) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut refuse = |path: &str, message: String, help: String| {
@@ -81,12 +80,12 @@ pub fn judge_resources(spec: &ServiceSpec, memory_min: u64) -> Vec<Problem> {
     problems
 }
 
-/// The setting `network`: one that exists.
+/// Reads the setting `network`, and checks that the network exists.
 pub fn network(fields: &mut Fields<'_>, default: &str, platform: Option<&PlatformSpec>) -> Name {
     network_at(fields, "network", default, platform)
 }
 
-/// A setting that names a network: one that exists.
+/// Reads a setting that names a network, and checks that the network exists.
 pub fn network_at(
     fields: &mut Fields<'_>,
     key: &'static str,
@@ -101,7 +100,7 @@ pub fn network_at(
     name
 }
 
-/// The setting `image`.
+/// Reads and validates a setting that names an image.
 pub fn image(fields: &mut Fields<'_>, key: &'static str, default: &str) -> String {
     let help = format!("write name:tag, for example {default}");
     let image: Option<String> = fields.get(key, &help);
@@ -147,12 +146,12 @@ pub fn image_is_good(image: &str) -> bool {
         && parts.all(part_is_good)
 }
 
-/// A name written in this program.
+/// Parses a name that is known to be valid, such as a literal.
 pub fn known_name(text: &str) -> Name {
     Name::new(text).expect("names written in the program are names")
 }
 
-/// Refuses a kind that exists only as a part of other services.
+/// Refuses a top-level service of a kind that runs only as a child service.
 pub fn refuse_alone(name: &Name, platform: &PlatformSpec, kind: &str, instead: &str) -> Vec<Problem> {
     if !platform.services.contains_key(name) {
         return Vec::new();
@@ -164,7 +163,6 @@ pub fn refuse_alone(name: &Name, platform: &PlatformSpec, kind: &str, instead: &
     }]
 }
 
-/// A file.
 pub fn file(path: &str, content: String, mode: u32, on_change: OnChange) -> FileSpec {
     FileSpec { path: path.to_owned(), content, mode, on_change }
 }
@@ -187,7 +185,7 @@ pub fn http(method: &str, port: u16, path: &str) -> HttpAsk {
     }
 }
 
-/// A request to several members at once; what each says stands under its name.
+/// A probe that queries several members, and returns their responses by member name.
 pub fn ask_each<'a>(
     service: &Name,
     network: &Name,
@@ -199,23 +197,23 @@ pub fn ask_each<'a>(
     Probe { timeout_ms: 2_000, ask: Ask::HttpEach { ask: http("GET", port, path), at: at.collect() } }
 }
 
-/// A repeated question.
+/// A periodic probe.
 pub fn probe(name: &str, every_ms: u64, timeout_ms: u64, ask: Ask) -> ProbeSpec {
     ProbeSpec { name: name.to_owned(), every_ms, probe: Probe { timeout_ms, ask } }
 }
 
-/// A value of the answer equals this text.
+/// Holds if the response has this string at the JSON pointer.
 pub fn equals(pointer: impl Into<String>, value: &str) -> Predicate {
     Predicate::Equals { pointer: pointer.into(), value: value.into() }
 }
 
 /// A peer's address in a network.
 pub fn address(peer: &Peer, network: &Name) -> std::net::Ipv4Addr {
-    // A member is placed with an address in each of its networks; one without cannot be reached, and says so.
+    // A member has an address in each of its networks. Otherwise the fallback makes it visibly unreachable.
     peer.addresses.get(network).copied().unwrap_or(std::net::Ipv4Addr::UNSPECIFIED)
 }
 
-/// The last answer to a probe, only from a container that runs.
+/// The last response to a probe, if the container is running.
 pub fn answer<'a>(status: &'a MemberStatus, probe: &str) -> Option<&'a Answer> {
     matches!(status.state, ContainerState::Running { .. }).then_some(())?;
     status.probes.iter().find(|result| result.name == probe).map(|result| &result.answer)
@@ -227,7 +225,7 @@ pub fn answer_json(status: &MemberStatus, probe: &str) -> Option<serde_json::Val
     serde_json::from_str(&answer.body).ok()
 }
 
-/// What every kind reads from a status in the same way; the rest is the kind's.
+/// The part of a member's observed status that is the same for all kinds.
 pub fn observed(status: &MemberStatus) -> Observed {
     let (running, started_at) = match status.state {
         ContainerState::Running { since } => (true, Some(since)),
@@ -280,31 +278,31 @@ fn waits_for(why: &Refusal) -> String {
     }
 }
 
-/// The member was seen to serve as its role asks.
+/// Whether the member was last observed as ready.
 pub fn is_ready(member: &MemberFacts) -> bool {
     member.seen.as_ref().is_some_and(|seen| seen.ready)
 }
 
-/// The member was seen in this role.
+/// Whether the member was last observed in this role.
 pub fn has_role(member: &MemberFacts, role: &str) -> bool {
     member.seen.as_ref().is_some_and(|seen| seen.role.as_deref() == Some(role))
 }
 
-/// Time that a host may be down before members with data on it are given up, unless the spec says another.
+/// The default of `replace_after` for members with data.
 pub const REPLACE_DATA_AFTER: Millis = Millis::seconds(900);
 
-/// Its host has been down for as long as the spec lets members with data wait for theirs.
+/// Whether the member's host has been down for the service's `replace_after`.
 pub fn is_given_up(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     is_away(service, member, service.spec.replace_after.map_or(REPLACE_DATA_AFTER, |span| span.0))
 }
 
-/// Its host has been down for so long, and nobody is at work there.
+/// Whether the member's host has been down for `span`, and is not in maintenance.
 pub fn is_away(service: &ServiceFacts<'_>, member: &MemberFacts, span: Millis) -> bool {
     let held = member.scheduling == Scheduling::Maintenance;
     !member.host_up && !held && service.now.since(member.host_since) >= span
 }
 
-/// A role can be moved only where there is somebody to take it.
+/// Checks that a switchover has a possible target.
 ///
 /// # Errors
 /// There is one member.
@@ -338,7 +336,7 @@ pub fn why_not_ready(service: &ServiceFacts<'_>, member: &MemberFacts) -> Reason
     reason::member_not_ready(&title(service, member), &cause)
 }
 
-/// Every other member is ready; otherwise the first reason why not.
+/// Checks that all other members are ready.
 pub fn others_ready(service: &ServiceFacts<'_>, member: muster_model::ids::MemberId) -> Result<(), Reason> {
     let mut others = service.members.iter().filter(|other| other.host_up || !service.per_host);
     match others.find(|other| other.member != member && !is_ready(other)) {
@@ -347,20 +345,20 @@ pub fn others_ready(service: &ServiceFacts<'_>, member: muster_model::ids::Membe
     }
 }
 
-/// Whether to re-create a member that does not serve takes nothing away: it does not run at all, or everybody else serves,
-/// or no host is missing: several members may have got an image that does not work. A member that waits for a lost host (an
-/// election, a view without it) runs, does not serve, and is needed.
+/// Whether a member is not ready and can be re-created without harm: it is not running, or all others are ready, or no host
+/// is down, as when several have a bad image. A running member that waits for a lost host, as in an election, is still
+/// needed.
 pub fn is_broken(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     let stopped = member.seen.as_ref().is_some_and(|seen| !seen.running);
     member.host_up && !is_ready(member) && (stopped || others_tell(service, member.member))
 }
 
-/// What the others say of a member that runs and does not serve: that it is the only one, or that it waits for no lost host.
+/// Whether a member's failure cannot be due to a lost host: all others are ready, or all hosts are up.
 pub fn others_tell(service: &ServiceFacts<'_>, member: muster_model::ids::MemberId) -> bool {
     others_ready(service, member).is_ok() || service.members.iter().all(|other| other.host_up)
 }
 
-/// Every slot is filled, and every member serves and has everything acknowledged; otherwise the first reason why not.
+/// Checks that all slots are filled, and that all members are ready and have caught up.
 pub fn all_serve(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     let behind =
         |member: &&MemberFacts| !member.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up);
@@ -376,18 +374,17 @@ pub fn all_serve(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     Ok(())
 }
 
-/// Healthy if there are no reasons against it.
 pub fn health(word: HealthWord, reasons: Vec<Reason>) -> Health {
     Health { word, reasons }
 }
 
-/// It serves, or nothing is known against it: its host is up, and no agent says that it does not.
+/// Whether the member's host is up, and the member is not known to be missing, stopped or not ready.
 pub fn may_serve(member: &MemberFacts) -> bool {
     let told_not = member.seen.as_ref().is_some_and(|seen| !seen.ready);
     member.host_up && !member.missing && !member.stopped && !told_not
 }
 
-/// For each host: how many of `members` are left when it is lost too.
+/// For each host, how many of `members` could still serve without it.
 pub fn left_without_host<'a>(
     members: impl Iterator<Item = &'a MemberFacts> + Clone,
 ) -> BTreeMap<HostId, usize> {
@@ -396,14 +393,14 @@ pub fn left_without_host<'a>(
     hosts.into_iter().map(|host| (host.clone(), left(host))).collect()
 }
 
-/// The next step of an update without a leading role that must move: members that do not serve first (nothing is
-/// lost with them), then the others one by one, a leader last.
+/// The next step of a rolling update that needs no switchover: broken members first, then the others one at a time, and a
+/// leader last.
 pub fn one_at_a_time(
     service: &ServiceFacts<'_>,
     may_stop: impl Fn(muster_model::ids::MemberId) -> Result<(), Reason>,
 ) -> UpdateStep {
     let outdated = || service.members.iter().filter(|member| !member.current);
-    // Of these, one that says anything may serve at any moment, with others that have just come.
+    // Prefer one that reports nothing. One that responds may be about to form a quorum with updated members.
     let says = |seen: &Observed| seen.role.is_some() || !seen.facts.is_empty();
     let answers = |member: &&MemberFacts| member.seen.as_ref().is_some_and(says);
     let broken = outdated().filter(|member| is_broken(service, member));
@@ -422,7 +419,7 @@ pub fn one_at_a_time(
     }
 }
 
-/// Health of a service whose members are all alike and keep nothing.
+/// The health of a service with interchangeable, stateless members.
 pub fn stateless_health(service: &ServiceFacts<'_>) -> Health {
     let slots = service.slots as usize;
     let ready = service.members.iter().filter(|member| is_ready(member)).count();
@@ -444,7 +441,7 @@ pub fn stateless_health(service: &ServiceFacts<'_>) -> Health {
     health(word, reasons)
 }
 
-/// What stops a service whose members are all alike: the loss of the host that has the last of them.
+/// A service with interchangeable members stops only if one host has all that can serve.
 pub fn stateless_survivability(service: &ServiceFacts<'_>) -> super::Survivability {
     let mut result = super::Survivability::default();
     for (host, left) in left_without_host(service.members.iter()) {
@@ -457,7 +454,7 @@ pub fn stateless_survivability(service: &ServiceFacts<'_>) -> super::Survivabili
     result
 }
 
-/// Most processes of a server that has one for each connection, and these beside them, unless the spec says how many.
+/// The process limit of a server with one process per connection and `own` others. `resources.pids` overrides it.
 pub fn pids(spec: &ServiceSpec, limits: &Limits, connections: Option<&serde_json::Value>, own: u32) -> u32 {
     let connections = connections.and_then(count).and_then(|n| u32::try_from(n).ok()).unwrap_or_default();
     match spec.resources.pids {
@@ -466,7 +463,7 @@ pub fn pids(spec: &ServiceSpec, limits: &Limits, connections: Option<&serde_json
     }
 }
 
-/// A whole number without a unit, also one that is written as a text.
+/// Parses a non-negative integer from a number or a string.
 pub fn count(value: &serde_json::Value) -> Option<u64> {
     value.as_u64().or_else(|| value.as_str()?.trim().parse().ok())
 }

@@ -22,7 +22,6 @@ pub struct Prerequisites {
 /// A service that another one waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dependency {
-    /// The service.
     pub service: Name,
     /// A running member is enough; otherwise the service must be ready.
     pub started_only: bool,

@@ -41,7 +41,6 @@ pub enum ProcedureStep {
         label: String,
         /// What people are shown while it runs.
         status: Reason,
-        /// The task.
         task: Box<TaskDraft>,
     },
     /// Stop these members and keep their data. They stay stopped until `Start`, or until the operation ends.
@@ -54,9 +53,7 @@ pub enum ProcedureStep {
     Renew(MemberId),
     /// Store a permanent fact in [`super::ServiceFacts::records`].
     Record {
-        /// Its name.
         key: String,
-        /// Its value.
         value: String,
     },
     /// Make the next values of these secrets current. Agents still know the previous values.

@@ -7,17 +7,17 @@ use muster_model::view::{Health, HealthWord};
 use super::{RenderContext, ServiceFacts, Survivability, parts, reason};
 use muster_model::reason::Reason;
 
-/// Members that serve.
+/// The number of ready members.
 fn ready(service: &ServiceFacts<'_>) -> usize {
     service.members.iter().filter(|member| parts::is_ready(member)).count()
 }
 
-/// A majority serves.
+/// Whether a majority of the slots have ready members.
 pub fn has_majority(service: &ServiceFacts<'_>) -> bool {
     ready(service) >= parts::majority(service.slots as usize)
 }
 
-/// The members of one that is not formed yet start at once, when every address is known.
+/// Delays the bootstrap until all members are placed, because each needs the others' addresses.
 pub fn all_placed(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     let placed = service.members.len();
     if service.formed || placed >= service.slots as usize {
@@ -26,7 +26,7 @@ pub fn all_placed(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     Err(reason::bootstrap_awaits_placement(service.name, placed, service.slots))
 }
 
-/// Holds while every other member says at this address over HTTP that it serves. Absent for one that is alone.
+/// A guard that requires all other members to pass this HTTP health check. `None` for a single member.
 pub fn stop_guard(context: &RenderContext<'_>, network: &Name, port: u16, path: &str) -> Option<Guard> {
     let others = context.peers.iter().filter(|peer| peer.member != context.me.member);
     let count = others.clone().count();
@@ -41,7 +41,7 @@ pub fn stop_guard(context: &RenderContext<'_>, network: &Name, port: u16, path: 
     })
 }
 
-/// Healthy with all, critical with a bare majority, down without.
+/// Healthy if all members are ready, critical with a bare quorum, and down without one.
 pub fn health(service: &ServiceFacts<'_>) -> Health {
     let slots = service.slots as usize;
     let need = parts::majority(slots);
@@ -61,7 +61,7 @@ pub fn health(service: &ServiceFacts<'_>) -> Health {
     parts::health(word, reasons)
 }
 
-/// Hosts without which no majority is left: nothing is written any more.
+/// The hosts whose loss would cost the quorum, and so stop writes.
 pub fn survivability(service: &ServiceFacts<'_>) -> Survivability {
     let need = parts::majority(service.slots as usize);
     let lost = parts::left_without_host(service.members.iter()).into_iter().filter(|(_, left)| *left < need);
@@ -80,7 +80,7 @@ mod tests {
     use crate::golden::{facts, member, name, spec};
     use crate::kind::MemberFacts;
 
-    /// What is said of three members: whether each serves, if anything is known of it.
+    /// Evaluates `read` for three members that are each ready, not ready, or unknown.
     fn judge<T>(serve: [Option<bool>; 3], read: impl Fn(&ServiceFacts<'_>) -> T) -> T {
         let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
         let members = (1..).zip(serve).map(|(slot, serves)| {

@@ -41,35 +41,35 @@ pub trait SecretRotation: Sync {
     }
 }
 
-/// The procedure's name. Its arguments are the secrets, with the versions that they had when it was asked for.
+/// The procedure's name. Its arguments map each secret to its version at the time of the request.
 pub const NAME: &str = "rotate-secrets";
-/// Tries of one task. Each is at once: together some seconds.
+/// The attempts of one task. They have no delay, so all together take a few seconds.
 const TRIES_MAX: usize = 20;
-/// Logins that are tried in the end.
+/// The most logins that are verified after a rotation.
 pub const CONFIRMED_MAX: usize = 8;
 
-/// What the change of a password does.
+/// The impact of rotating a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rotation {
     /// What a connected client sees, in one sentence.
     pub clients: String,
-    /// All members are stopped and started for it, together.
+    /// Whether all members must be restarted at the same time.
     pub stops: bool,
 }
 
 impl Rotation {
-    /// One that stops nothing.
+    /// A rotation without a restart.
     pub fn smooth(clients: &str) -> Self {
         Self { clients: clients.to_owned(), stops: false }
     }
 }
 
-/// The secrets that are changed, with the versions that they had.
+/// The secrets to rotate, with their versions at the time of the request.
 fn asked(procedure: &Procedure) -> impl Iterator<Item = (&str, u64)> {
     procedure.arguments.iter().map(|(name, version)| (name.as_str(), version.parse().unwrap_or(0)))
 }
 
-/// Secrets whose next value is to be made.
+/// The names of the next values that still have to be generated.
 pub fn to_make(procedure: &Procedure, secrets: &BTreeMap<String, SecretRow>) -> Vec<String> {
     if procedure.name != NAME {
         return Vec::new();
@@ -79,7 +79,7 @@ pub fn to_make(procedure: &Procedure, secrets: &BTreeMap<String, SecretRow>) -> 
     wanted.map(|(name, _)| next_secret(name)).filter(|next| !secrets.contains_key(next)).collect()
 }
 
-/// The next step.
+/// The next step of a rotation.
 pub fn proceed(
     kind: &dyn SecretRotation,
     service: &ServiceFacts<'_>,
@@ -100,11 +100,12 @@ pub fn proceed(
     let before = || next_task(service, kind.introduce(service, &names), answers);
     match (promoted, whole) {
         (false, false) => match before() {
-            // The servers have them. Some take no others from then on, so nobody waits any more.
+            // The servers have the new values, and some now reject the old ones, so do not wait for members.
             None if answers.iter().any(|(_, outcome)| matches!(outcome, TaskOutcome::Done { .. })) => {
                 ProcedureStep::Promote(names)
             }
-            // It was done, perhaps, and then clients are refused until this goes on: nobody waits for a host that was lost meanwhile.
+            // The task may have taken effect and locked clients out, so retry without waiting for a host that was lost
+            // since.
             Some(again) if was_given(service, &again, answers) => again,
             task => all_ready(service).or(task).unwrap_or(ProcedureStep::Promote(names)),
         },
@@ -118,7 +119,7 @@ pub fn proceed(
     }
 }
 
-/// The steps once the new values are the present ones.
+/// The steps after the new values have become current.
 fn ends(
     kind: &dyn SecretRotation,
     service: &ServiceFacts<'_>,
@@ -129,7 +130,7 @@ fn ends(
         let task = next_task(service, kind.enforce(service, &names), answers);
         return task.unwrap_or(ProcedureStep::ForgetPrevious(names));
     }
-    // Only now: while the values before are known, a login may have used one of them.
+    // Verify only now: while the previous values exist, a login could succeed with one of them.
     let task = next_task(service, kind.confirm(service, &names), answers);
     task.unwrap_or_else(|| ProcedureStep::Done(reason::secrets_rotated(&names.join(", "))))
 }
@@ -138,17 +139,18 @@ fn stops(kind: &dyn SecretRotation, service: &ServiceFacts<'_>, name: &str) -> b
     kind.rotation(service.spec, what(name)).is_ok_and(|rotation| rotation.stops)
 }
 
-/// A secret's name without its service's.
+/// A secret's name without the service prefix.
 pub fn what(name: &str) -> &str {
     name.split_once('/').map_or(name, |(_, what)| what)
 }
 
-/// One whose host is lost meanwhile serves nobody alone, and gets the new values when it is back: the others are not kept down for it.
+/// A member on a lost host counts as stopped, so that it does not keep the others down. It cannot serve alone, and gets the
+/// new values when it returns.
 fn is_stopped(member: &super::MemberFacts) -> bool {
     !member.started && (member.stopped || !member.host_up)
 }
 
-/// What is waited for before a password is changed; nothing if every member serves.
+/// A step that waits, unless all members are placed and ready.
 fn all_ready(service: &ServiceFacts<'_>) -> Option<ProcedureStep> {
     if service.members.len() < service.slots as usize {
         return Some(ProcedureStep::Wait(reason::slots_unfilled(service.members.len(), service.slots)));
@@ -189,19 +191,19 @@ fn next_task(
     })
 }
 
-/// The task was given before, without success as far as is known, and a member that serves can do it now.
+/// Whether this task was attempted before, and its member is ready for a retry.
 fn was_given(service: &ServiceFacts<'_>, step: &ProcedureStep, answers: &[(String, TaskOutcome)]) -> bool {
     let ProcedureStep::Task { label, task, .. } = step else { return false };
     let mut serving = service.members.iter().filter(|member| parts::is_ready(member));
     serving.any(|member| member.member == task.member) && answers.iter().any(|(given, _)| given == label)
 }
 
-/// A task that only looks: it succeeds if the guard holds.
+/// A task without effects that succeeds if the guard holds.
 pub fn check(member: MemberId, guard: Guard) -> TaskDraft {
     TaskDraft { member, guard: Some(guard), what: TaskKind::FreeSpace, timeout_ms: 5_000 }
 }
 
-/// A task: the member's action of this name.
+/// A task that runs one of the member's named actions.
 pub fn action(member: MemberId, name: &str, timeout_ms: u64) -> TaskDraft {
     TaskDraft { member, guard: None, what: TaskKind::Action { name: name.to_owned() }, timeout_ms }
 }
@@ -215,7 +217,7 @@ mod tests {
     use crate::kind;
     use crate::kind::MemberFacts;
 
-    /// The next step for one secret of an S3 service, whose next value is made already.
+    /// The next step for one secret of an S3 service, whose next value already exists.
     fn next(secret: &str, members: Vec<MemberFacts>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
         let (service, spec) = (name("files"), spec(r#"{"kind":"s3"}"#));
         let row = SecretRow { sealed: String::new(), version: 1, changed: Timestamp(0), certificate: None };

@@ -38,7 +38,6 @@ pub struct HttpPort {
 /// An active health check: a GET request that must return 2xx or 3xx.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct HttpCheck {
-    /// The port.
     pub port: u16,
     /// Path and query.
     pub path: String,
@@ -105,9 +104,7 @@ pub struct Route {
 /// The backends of one port of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Upstream {
-    /// The service.
     pub service: Name,
-    /// The port.
     pub port: u16,
     /// The backends that receive requests.
     pub servers: Vec<SocketAddrV4>,

@@ -11,13 +11,13 @@ use serde_json::{Map, Value, json};
 use super::Problem;
 use super::settings_schema::{self, Notes};
 
-/// Longest text that a setting may have, in bytes, unless it says otherwise.
+/// The default length limit of a string setting, in bytes.
 pub const TEXT_LEN_MAX: usize = 4096;
 
 /// Turns the short form of a list entry into its mapping.
 type Expand<'a> = &'a dyn Fn(&Value) -> Result<Map<String, Value>, String>;
 
-/// One mapping of the settings, and the mistakes found in it so far.
+/// Reads one mapping of the settings, and collects its errors.
 pub struct Fields<'a> {
     at: String,
     map: &'a Map<String, Value>,
@@ -25,7 +25,7 @@ pub struct Fields<'a> {
     problems: Vec<Problem>,
     /// The canonical forms of the values that were abbreviated, by path; outer ones first.
     canonical: Vec<(String, Value)>,
-    /// What is asked for, if nothing is judged and only that is wanted.
+    /// Set in schema mode, which records the fields that are read.
     notes: Option<Notes>,
 }
 
@@ -39,12 +39,12 @@ impl<'a> Fields<'a> {
         Self { at, map, known: Vec::new(), problems: Vec::new(), canonical: Vec::new(), notes: None }
     }
 
-    /// Settings that only show what is asked for.
+    /// A reader in schema mode.
     pub fn describing(map: &'a Map<String, Value>) -> Self {
         Self { notes: Some(Notes::default()), ..Self::new(map) }
     }
 
-    /// What was asked for.
+    /// The fields that were recorded in schema mode.
     pub fn into_notes(self) -> Notes {
         self.notes.unwrap_or_default()
     }
@@ -57,7 +57,6 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// The field is written.
     pub fn has(&self, key: &str) -> bool {
         self.map.contains_key(key)
     }
@@ -82,7 +81,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Notes a mistake in the field `key`.
+    /// Records an error in the field `key`.
     pub fn problem(&mut self, key: &str, message: impl Into<String>, help: impl Into<String>) {
         self.problems.push(Problem { path: self.path(key), message: message.into(), help: help.into() });
     }
@@ -92,7 +91,7 @@ impl<'a> Fields<'a> {
         self.canonical.push((self.path(key), value));
     }
 
-    /// The field's value; nothing if it is not written, or wrong.
+    /// The field's value. `None` if it is missing or invalid.
     pub fn get<T: DeserializeOwned + JsonSchema>(&mut self, key: &'static str, help: &str) -> Option<T> {
         self.known.push(key);
         if let Some(notes) = &mut self.notes {
@@ -118,7 +117,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// The value of a field that must be written.
+    /// Like `get`, but a missing field is an error.
     pub fn required<T: DeserializeOwned + JsonSchema>(&mut self, key: &'static str, help: &str) -> Option<T> {
         if let Some(notes) = &mut self.notes {
             notes.value::<T>(key, help);
@@ -177,7 +176,7 @@ impl<'a> Fields<'a> {
         None
     }
 
-    /// A number within these bounds that must be written.
+    /// Like `number`, but a missing field is an error.
     pub fn required_number(&mut self, key: &'static str, least: u64, most: u64) -> Option<u64> {
         if self.map.contains_key(key) {
             return self.number(key, least, most);
@@ -305,12 +304,12 @@ impl<'a> Fields<'a> {
         values
     }
 
-    /// The mistakes in a mapping below; after one that ended the reading, unread fields are not unknown ones.
+    /// The errors of a nested mapping. If an error ended the reading early, unread fields are not reported as unknown.
     fn end(self, read_to_the_end: bool) -> Vec<Problem> {
         if read_to_the_end || self.problems.is_empty() { self.finish() } else { self.problems }
     }
 
-    /// The mistakes, the first fields that nobody asked for among them.
+    /// All errors, including a limited number for unknown fields.
     pub fn finish(mut self) -> Vec<Problem> {
         let unknown = self.map.keys().filter(|key| !self.known.contains(&key.as_str()));
         // `kind` selects the hints for the fields that every service has.

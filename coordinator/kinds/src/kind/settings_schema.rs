@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::settings::Fields;
 
-/// What one mapping may hold, as far as it was read.
+/// The schema of one mapping, collected while its reader runs.
 #[derive(Debug, Default)]
 pub struct Notes {
     properties: Map<String, Value>,
@@ -19,21 +19,21 @@ pub struct Notes {
 }
 
 impl Notes {
-    /// A field with a value of this type.
+    /// Adds a field of this type.
     pub fn value<T: JsonSchema>(&mut self, key: &str, help: &str) {
         self.field(key, schema_of::<T>(), help);
     }
 
-    /// A field with this schema.
+    /// Adds a field with this schema.
     pub fn field(&mut self, key: &str, mut schema: Value, help: &str) {
-        // `true` is the schema of anything; there is no room for a description in it.
+        // The schema `true`, which allows any value, cannot have a description.
         if let Some(schema) = schema.as_object_mut() {
             schema.insert("description".to_owned(), json!(help));
         }
         self.properties.insert(key.to_owned(), schema);
     }
 
-    /// Bounds of a number that was noted.
+    /// Sets the bounds of a numeric field that was already added.
     pub fn bounds(&mut self, key: &str, least: u64, most: u64) {
         if let Some(schema) = self.properties.get_mut(key).and_then(Value::as_object_mut) {
             schema.insert("minimum".to_owned(), json!(least));
@@ -55,7 +55,6 @@ impl Notes {
         }
     }
 
-    /// A field that must be there.
     pub fn require(&mut self, key: &'static str) {
         self.required.insert(key);
     }
@@ -74,7 +73,7 @@ impl Notes {
         schema
     }
 
-    /// Allows what either of the two allows.
+    /// Merges two schemas into one that allows what either allows.
     fn widen(&mut self, other: Self) {
         self.required = self.required.intersection(&other.required).copied().collect();
         for (key, new) in other.properties {
@@ -98,8 +97,8 @@ impl Notes {
 
 /// The schema of a kind's settings, from its reader.
 ///
-/// What a reader asks for may depend on what is written: it is run without anything, with each value of each choice, and
-/// with the largest numbers. The result allows what any of these runs allows, so it is never stricter than the reader.
+/// The fields that a reader requests can depend on the values, so it runs with no settings, with each value of each
+/// enumeration, and with the largest numbers. The result is their union, and so is never stricter than the reader.
 pub fn describe(read: impl Fn(&mut Fields<'_>)) -> Value {
     let run = |map: Map<String, Value>| {
         let mut fields = Fields::describing(&map);
@@ -127,7 +126,7 @@ fn choices(schema: &Value) -> Vec<Value> {
     plain.chain(told.flat_map(|one| one["const"].as_str().map(Value::from))).collect()
 }
 
-/// Some value of a type, with which a reader goes on to the next field.
+/// A placeholder value, so that a reader continues past a required field.
 pub fn sample<T: DeserializeOwned + JsonSchema>() -> Option<T> {
     let plain = [json!("a"), json!(1), json!(true), json!([]), json!({}), json!("1s")];
     let candidates = choices(&schema_of::<T>()).into_iter().chain(plain);

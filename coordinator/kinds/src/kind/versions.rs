@@ -3,43 +3,43 @@
 
 use super::{Problem, ServiceFacts};
 
-/// The fact of a member that is its engine's version, in the engine's own words.
+/// Fact key: the version that a member's engine reports.
 pub const VERSION: &str = "version";
 
-/// What an update may change of a version.
+/// The version changes that an engine allows in a rolling update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReleaseLine {
-    /// The engine, for people.
+    /// The engine's display name.
     pub engine: &'static str,
-    /// Leading numbers that stay: another one is another major version.
+    /// How many leading components form the major version, which must not change.
     pub fixed: usize,
-    /// An older version is fine, too.
+    /// Whether downgrades within a major version are allowed.
     pub back: bool,
-    /// What to do instead.
+    /// The hint for a refused change.
     pub instead: &'static str,
 }
 
-/// The numbers at the beginning of a version: `15.20 (Debian ...)` is 15, 20. Empty = none is written there.
+/// The leading numeric components of a version, if any: `15.20 (Debian ...)` gives 15 and 20.
 pub(super) fn numbers(text: &str) -> Vec<u32> {
     let bare = text.strip_prefix('v').unwrap_or(text);
     let end = bare.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(bare.len());
     bare[..end].split('.').map_while(|number| number.parse().ok()).collect()
 }
 
-/// The tag of an image; empty = none.
+/// The tag of an image, or an empty string.
 pub(super) fn tag(image: &str) -> &str {
     let name = image.split('@').next().unwrap_or(image);
     let last = name.rsplit('/').next().unwrap_or(name);
     last.split_once(':').map_or("", |(_, tag)| tag)
 }
 
-/// Whether an image says by its tag that it has this version or a newer one.
+/// Whether an image's tag names at least this version.
 pub fn is_at_least(image: &str, least: &[u32]) -> bool {
     numbers(tag(image)).as_slice() >= least
 }
 
 impl ReleaseLine {
-    /// Why this step may not be taken; nothing if it may, or if one of the two is not known.
+    /// Why the version change is refused. `None` if it is allowed, or if either version is unknown.
     pub fn refusal(&self, from: &str, to: &str) -> Option<String> {
         let (old, new) = (numbers(from), numbers(to));
         if old.is_empty() || new.is_empty() {
@@ -54,7 +54,7 @@ impl ReleaseLine {
             .then(|| format!("{to} is older than {from} and may be unable to read its data files"))
     }
 
-    /// The same for the tags of two images, as a problem of the setting.
+    /// Checks a change between two images by their tags.
     pub fn judge(&self, setting: &str, from: &str, to: &str) -> Result<(), Problem> {
         match self.refusal(tag(from), tag(to)) {
             Some(why) => Err(Problem::new(setting, why, self.instead)),
@@ -62,7 +62,7 @@ impl ReleaseLine {
         }
     }
 
-    /// Why an update may not go on: a member that runs already what is new runs a version that the others may not become.
+    /// Why an update must stop: an updated member reports a version that the others may not change to.
     pub fn crossed(&self, service: &ServiceFacts<'_>) -> Option<String> {
         let version = |member: &super::MemberFacts| {
             let seen = member.seen.as_ref()?;

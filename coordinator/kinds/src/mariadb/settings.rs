@@ -102,11 +102,11 @@ const TUNABLE: [&str; 9] = [
 /// The server accepts these before the name of any option.
 pub(super) const MODIFIERS: [&str; 6] = ["loose_", "skip_", "enable_", "disable_", "maximum_", "autoset_"];
 
-/// How many members, and what for.
+/// Whether the service is a Galera cluster or a single server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// Galera: survives the loss of a host.
+    /// A Galera cluster that survives the loss of a host.
     #[default]
     Ha,
     /// One member, without Galera.

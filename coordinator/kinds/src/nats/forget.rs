@@ -13,25 +13,25 @@ use super::reason;
 use super::render::{CLIENT_PORT, CONFIG};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
-/// The procedure's name.
 const NAME: &str = "forget-server";
-/// Fact of the server that leads: whom it counts beside itself, with commas between them. `NAME` answers, `ID=NAME` does not.
+/// Fact key: the meta leader's peers, separated by commas. A responsive peer is `NAME`, and a silent one `ID=NAME`.
 pub const COUNTED: &str = "counted";
-/// Silence after which a server counts as gone, in nanoseconds: they speak to each other every second.
+/// The silence after which a peer counts as gone, in nanoseconds. Peers exchange heartbeats every second.
 const SILENCE_NS: u64 = 30_000_000_000;
-/// Record: the ids of those that could not be taken off, with commas between them.
+/// Record key: the IDs of the peers that could not be removed, separated by commas.
 const LEFT: &str = "left";
-/// Argument: the id.
+/// The procedure's argument with the peer ID.
 const ID: &str = "id";
 const SCRIPT: &str = include_str!("forget.sh");
-/// Tries before it is left to an operator. An image may have no shell.
+/// Attempts before the removal is left to an operator, as with an image that has no shell.
 const TRIES_MAX: usize = 5;
 /// Part of NATS' error for a peer that was already removed, which the script prints.
 const ERROR_NOT_A_MEMBER: &str = "not a member";
 /// The stored label of the task. Its wording must not change.
 const LABEL: &str = "a server that was replaced is taken off the list";
 
-/// Whom the server counts, if it leads. One that was away since then has no name there, but a sentence.
+/// The value of [`COUNTED`], which only the meta leader has. NATS reports a sentence in place of a name that it does not
+/// know.
 pub fn counted(streams: &Value) -> Option<String> {
     let one = |server: &Value| {
         let id = server["peer"].as_str().filter(|id| id.chars().all(|c| c.is_ascii_alphanumeric()))?;
@@ -66,12 +66,12 @@ fn responds(member: &MemberFacts) -> bool {
     member.seen.as_ref().is_some_and(|seen| seen.ready || seen.facts.contains_key(super::WAITS))
 }
 
-/// It was tried often enough.
+/// Whether the peer's removal was abandoned.
 fn is_left(service: &ServiceFacts<'_>, id: &str) -> bool {
     service.records.get(LEFT).is_some_and(|left| left.split(',').any(|one| one == id))
 }
 
-/// What an operator has to do by hand.
+/// Instructions for removing such a peer manually.
 pub fn left(service: &ServiceFacts<'_>) -> Option<String> {
     let (id, name) = strangers(service).into_iter().find(|(id, _)| is_left(service, id))?;
     let who = if name.is_empty() { id } else { name };

@@ -1,4 +1,4 @@
-//! How a NATS server is asked for its metrics: by prometheus-nats-exporter, which reads its page of statistics without a login.
+//! Metrics for NATS, from prometheus-nats-exporter, which reads the unauthenticated monitoring port.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,9 @@ use crate::exporter;
 use crate::kind::metrics::Source;
 use crate::kind::{Child, Peer, parts};
 
-/// Port of the exporter.
 const METRICS_PORT: u16 = 7777;
 
-/// The exporters, if they are wanted.
+/// The exporters, if metrics are enabled.
 pub fn child(spec: &ServiceSpec, settings: &Settings) -> Option<Child> {
     let slots = (1..=settings.members).collect();
     let wanted = settings.metrics.as_ref()?;
@@ -29,7 +28,7 @@ pub fn source(service: &Name, settings: &Settings, member: &Peer) -> Source {
         "/usr/local/bin/prometheus-nats-exporter",
         "-port",
         &port,
-        // Seconds until a server that was not there yet is asked again what it can tell.
+        // The retry interval, in seconds, while the server is not up yet.
         "-ri",
         "5",
         "-varz",

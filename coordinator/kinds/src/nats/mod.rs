@@ -33,11 +33,11 @@ use crate::kind::{
     parts, quorum, watchdog,
 };
 
-/// Longest part of a server's own words that is passed on, in characters.
+/// The length limit of a server's error message in its status, in characters.
 const WHY_MAX: usize = 120;
-/// Fact of a server that has switched its streams off: a full disk makes it do so, and only a new start takes it back.
+/// Fact key: the server has disabled its streams, as it does on a full disk. Only a restart enables them again.
 const OFF: &str = "streams-off";
-/// Fact of one that answers and is not whole: it may be so in a moment, together with others.
+/// Fact key: the server responds but is not healthy, and may only be waiting for its peers.
 const WAITS: &str = "waits";
 
 /// The kind `nats`.
@@ -74,7 +74,7 @@ impl Kind for Nats {
             never_with: Vec::new(),
             host_ports: Vec::new(),
             has_data: true,
-            // A server is one vote of every stream that it holds; the others count it until it is taken off their list.
+            // A server has a vote in each of its streams until it is removed as a peer.
             exclusive: true,
         }
     }
@@ -167,7 +167,7 @@ impl Lifecycle for Nats {
         quorum::has_majority(service)
     }
 
-    /// All at once, when every address is known.
+    /// The initial members start once all are placed.
     fn may_start(&self, service: &ServiceFacts<'_>, _slot: u32) -> Result<(), Reason> {
         quorum::all_placed(service)
     }
@@ -177,7 +177,7 @@ impl Lifecycle for Nats {
             .unwrap_or_else(|| parts::one_at_a_time(service, |member| self.may_stop(service, member)))
     }
 
-    /// One whose streams are off has no part in them before its new start: of two such servers neither waits for the other.
+    /// A server with disabled streams may always be stopped, so that two of them do not wait for each other.
     fn may_stop(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         let is_off = |m: &MemberFacts| m.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(OFF));
         if service.members.iter().any(|m| m.member == member && is_off(m)) {
@@ -191,8 +191,8 @@ impl Lifecycle for Nats {
         quorum::stop_guard(context, network, render::MONITOR_PORT, render::HEALTH)
     }
 
-    /// Of several that lost their data none before those are there that have it: empty servers would agree that there are no streams. While a
-    /// majority serves they cannot: two of five that are gone for good do not wait for each other.
+    /// Without a quorum, all other servers with data must be running first, or the empty ones could agree that no streams
+    /// exist. With a quorum they cannot, so two lost servers of five do not block each other.
     fn may_replace(&self, service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
         if quorum::has_majority(service) {
             return Ok(());
@@ -208,7 +208,7 @@ impl Configurable for Nats {
         describe(|fields| drop(Settings::from_fields(fields, None)))
     }
 
-    /// A server that stood alone cannot join others, and one that leaves takes the streams with it that only it has.
+    /// A standalone server cannot join a cluster, and scaling down would lose streams that have no other replica.
     fn may_become(&self, name: &Name, old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Problem> {
         let (old, new) = (Settings::of(old).members, Settings::of(new).members);
         if old == new || (old > 1 && new > old) {
@@ -286,7 +286,7 @@ impl Provider for Nats {
     }
 }
 
-/// Why a server's answer to `/healthz` is no good one, as it says.
+/// The error message in a response of `/healthz`.
 fn complaint(body: &str) -> Option<String> {
     let answer: Value = serde_json::from_str(body).ok()?;
     Some(answer["error"].as_str()?.chars().take(WHY_MAX).collect())

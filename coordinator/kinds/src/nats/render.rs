@@ -1,4 +1,4 @@
-//! A NATS server's container: its one configuration file, ports, probes. Decides nothing about when it starts.
+//! Renders a NATS server's container: its configuration file, ports and probes.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,13 @@ use super::settings::Settings;
 use crate::kind::{RenderContext, parts};
 
 const TEMPLATE: &str = include_str!("nats.conf");
-/// Where it lies in the container.
 pub const CONFIG: &str = "/muster/nats.conf";
-/// Clients.
 pub const CLIENT_PORT: u16 = 4222;
-/// Servers among themselves.
+/// The port for connections between servers.
 const ROUTE_PORT: u16 = 6222;
 /// Health and statistics.
 pub const MONITOR_PORT: u16 = 8222;
-/// Where a server says whether its streams are whole.
+/// The health check, which includes the server's streams.
 pub const HEALTH: &str = "/healthz";
 /// User and group of the image.
 const USER: UserIds = UserIds { uid: 4222, gid: 4222 };
@@ -34,7 +32,7 @@ pub fn secret(service: &Name, what: &str) -> String {
 pub fn render(context: &RenderContext<'_>) -> Rendered {
     let settings = Settings::of(context.spec);
     let ask = |path: &str| Ask::Http(parts::http("GET", MONITOR_PORT, path));
-    // Reads users and routes again; connections stay.
+    // Reloads users and routes without closing connections.
     let reload =
         ActionSpec { guard: None, run: Act::Signal { signal: "SIGHUP".to_owned() }, timeout_ms: 5_000 };
     Rendered {
@@ -42,7 +40,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         content: None,
         command: ["/usr/sbin/nats-server", "-c", CONFIG].map(str::to_owned).to_vec(),
         first_command: None,
-        // The server takes a new limit only at its start, and refuses the whole file otherwise: this makes it an update.
+        // A changed storage limit makes a reload fail, so this variable forces a restart instead.
         env: BTreeMap::from([("MUSTER_STORAGE".to_owned(), settings.storage.to_string())]),
         user: USER,
         files: vec![parts::file(
@@ -59,7 +57,7 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         tmpfs: Vec::new(),
         limits: parts::limits(context.spec, &LIMITS),
         capabilities: Vec::new(),
-        // Lame duck: clients are asked to go elsewhere before it ends.
+        // Lame duck mode: clients are told to reconnect elsewhere before the server exits.
         stop: StopSpec { signal: "SIGUSR2".to_owned(), timeout_ms: 45_000 },
         ports: vec![
             parts::port(CLIENT_PORT, Audience::Network),
@@ -96,7 +94,7 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         .replace("@CLUSTER@", &cluster(context, settings))
 }
 
-/// One server alone is no cluster, and would wait for others.
+/// The `cluster` block. A single server gets none, because it would wait for peers.
 fn cluster(context: &RenderContext<'_>, settings: &Settings) -> String {
     if settings.members == 1 {
         return String::new();

@@ -10,20 +10,18 @@ use crate::kind::settings::Fields;
 use crate::kind::{Problem, claims, parts, publish};
 
 const IMAGE: &str = "muster/nats:2.9";
-/// Image of the exporters if the spec names none.
+/// The default image of the exporters.
 const EXPORTER: &str = "muster/nats-exporter:0.20.2";
 const USERS_MAX: usize = 50;
 const STORAGE: Size = Size(1 << 30);
 
-/// The settings.
 pub struct Settings {
-    /// Servers; odd, so that a majority is more than half.
+    /// The number of servers, which must be odd.
     pub members: u32,
     /// Network of clients and servers.
     pub network: Name,
-    /// Image.
     pub image: String,
-    /// What streams may take of a member's disk, in bytes.
+    /// The disk space for streams on each member, in bytes.
     pub storage: u64,
     /// Exporters beside the members.
     pub metrics: Option<Metrics>,
@@ -37,14 +35,14 @@ impl Settings {
         spec.settings.parsed(|| Self::read(spec, None).0)
     }
 
-    /// Reads and judges.
+    /// Parses and validates the settings.
     pub fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let settings = Self::from_fields(&mut fields, platform);
         (settings, fields.finish())
     }
 
-    /// Asks for every setting that there is.
+    /// Reads every setting. The JSON schema is derived from these calls.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
         let members = fields.number("members", 1, 5).unwrap_or(3) as u32;
         if members.is_multiple_of(2) {

@@ -47,7 +47,7 @@ fn a_server_is_stopped_only_while_every_other_one_says_that_it_serves() {
     assert!(alone(NATS, vec![peer(1, 1, 17)]).stop_guard(0).is_none());
 }
 
-/// Two servers without the third, which had a bad image, served together the moment before one of them was stopped for the good one.
+/// The two responsive servers may be about to form a quorum without the third, which has a bad image.
 #[test]
 fn a_server_that_does_not_answer_is_updated_before_one_that_only_waits_for_it() {
     let (bus, spec) = (name("bus"), spec(NATS));
@@ -141,7 +141,7 @@ fn clients_are_told_every_server_and_only_declared_users() {
     assert!(url(Some("root")).is_empty());
 }
 
-/// What the leader of three says of the others and of one that `bus/2` replaced.
+/// The meta leader's peer list: the two other members, and a server that `bus/2` replaced.
 fn counting(replaced: serde_json::Value) -> serde_json::Value {
     let other =
         |name: &str, id: &str| json!({"name": name, "current": true, "active": 15_000_000, "peer": id});
@@ -154,7 +154,7 @@ fn a_server_that_was_replaced_is_taken_off_the_list_of_the_others() {
     let gone = json!({"name": "bus-2-9", "current": false, "active": 37_288_405_859_u64, "lag": 3, "peer": "2FlO0da7"});
     let nameless = json!({"name": "Server name unknown at this time (peerID: 2FlO0da7)", "current": false,
         "offline": true, "active": 0, "peer": "2FlO0da7"});
-    // Nobody knows of it here, and it serves: not ours to take away.
+    // An unknown server that is active must not be removed.
     let unknown = json!({"name": "bus-4-7", "current": true, "active": 12_000, "peer": "2FlO0da7"});
     let (bus, spec) = (name("bus"), spec(NATS));
     let with = |replaced: serde_json::Value| {
@@ -182,7 +182,7 @@ fn a_server_that_was_replaced_is_taken_off_the_list_of_the_others() {
     members[2].member = MemberId(8);
     assert_eq!(Nats.due(&facts(&bus, &spec, members)), None, "a member that the leader does not hear");
 
-    // An image without a shell: what is left to do by hand is told, and not tried for ever.
+    // With an image that has no shell, the retries end and the manual step is reported.
     let mut it = facts(&bus, &spec, with(gone));
     let due = Nats.due(&it).unwrap();
     let failed = ("x".to_owned(), TaskOutcome::Failed { why: "no such file".to_owned() });
@@ -235,7 +235,7 @@ fn of_two_that_lost_their_data_none_is_replaced_before_the_third_is_there() {
     assert!(Nats.may_replace(&facts(&bus, &spec, members), MemberId(1)).is_err());
 }
 
-/// Each was refused because of the other one, for ever.
+/// Otherwise each would block the other's replacement forever.
 #[test]
 fn two_that_are_gone_for_good_are_replaced_while_a_majority_serves() {
     let (bus, spec) = (name("bus"), spec(NATS));

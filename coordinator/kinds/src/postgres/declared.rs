@@ -19,7 +19,6 @@ use super::settings::Settings;
 use super::{decide, render, scripts};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
-/// The procedure's name.
 pub const DECLARE: &str = "declare";
 /// The probe, and the fact with the id of the input that the script has completed.
 const DECLARED: &str = "declared";

@@ -33,7 +33,6 @@ pub struct Logical {
 /// A declared logical slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Slot {
-    /// Its name.
     pub name: String,
     /// The database whose changes it provides.
     pub database: String,

@@ -18,7 +18,6 @@ use super::settings::Settings;
 use super::{REST_PORT, decide, reason, render};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
-/// The procedure's name.
 pub const LOWER: &str = "lower-parameters";
 /// The parameters with this constraint, and their defaults.
 pub const BOUND: [(&str, u64); 5] = [

@@ -22,7 +22,6 @@ use super::{REST_PORT, decide, reason, render};
 use crate::kind::parts::GETS_TO_KNOW;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
-/// The procedure's name.
 pub const RECLONE: &str = "reclone";
 /// How long a replica may fail to stream before it is re-cloned.
 const PATIENCE: Millis = Millis::seconds(180);

@@ -1,4 +1,4 @@
-//! A Patroni member's container: files, ports, probes, actions. Decides nothing about when it starts.
+//! Renders a Patroni member's container: its files, ports, probes and actions.
 
 use std::collections::BTreeMap;
 

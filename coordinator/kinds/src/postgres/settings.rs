@@ -78,14 +78,14 @@ const FORBIDDEN: [&str; 29] = [
     "zero_damaged_pages",
 ];
 
-/// How many members, and what for.
+/// Whether the service is a replicated cluster or a single server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// Survives the loss of a host.
+    /// A primary with replicas, which survives the loss of a host.
     #[default]
     Ha,
-    /// One member. Run by Patroni with one etcd all the same: the same data becomes `ha` by adding members to it.
+    /// One server. It also runs under Patroni, with one etcd member, so that it can be changed to `ha` with its data.
     Single,
 }
 

@@ -7,7 +7,8 @@ use muster_model::reason::Reason;
 use super::{decide, reason};
 use crate::kind::{ServiceFacts, parts};
 
-/// Name of the probe, and of the fact: the slots that are over three quarters, separated by blanks.
+/// The name of the probe, and of the fact that lists the replication slots above three quarters of their WAL limit,
+/// separated by spaces.
 pub const FILLING: &str = "slots-filling";
 
 /// Lists the slots near the limit. Replicas are excluded, because their slots for other members have no consumer.

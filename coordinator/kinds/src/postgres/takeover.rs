@@ -15,7 +15,6 @@ use super::{REST_PORT, decide, reason, render};
 use crate::kind::lost_members::Rest;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
-/// The procedure's name.
 pub const TAKEOVER: &str = "takeover";
 /// Time for Patroni to elect a primary, if it can.
 const ELECTION_GRACE: Millis = Millis::seconds(60);

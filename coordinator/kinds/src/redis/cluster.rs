@@ -101,7 +101,6 @@ impl Node<'_> {
         lists.flat_map(|list| list.split(',')).all(|id| id != self.id)
     }
 
-    /// Its shard.
     pub const fn shard(&self) -> u32 {
         shard_of(self.fact.slot)
     }

@@ -52,7 +52,7 @@ static VALKEY: Versions = Versions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// One member.
+    /// One server, without replicas.
     Single,
     /// One primary and its replicas. Muster chooses the primary.
     Replicated,
@@ -74,9 +74,9 @@ pub enum FailoverPolicy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Flavour {
-    /// Redis.
+    /// Run the Redis server.
     Redis,
-    /// Valkey.
+    /// Run Valkey, a fork of Redis.
     Valkey,
 }
 
@@ -162,7 +162,7 @@ pub struct Settings {
     /// A primary with fewer replicas in sync rejects writes.
     pub min_replicas: u32,
     pub failover: FailoverPolicy,
-    /// Memory for data; absent = a share of the member's limit.
+    /// The memory limit for data. By default, a share of the member's limit.
     pub maxmemory: Option<Size>,
     pub eviction: Eviction,
     /// The TLS mode for client connections.

@@ -19,7 +19,6 @@ use crate::kind::{ProcedureStep, ServiceFacts, parts};
 
 /// The name of the secret that holds the root password.
 const ROOT: &str = "root";
-/// The procedure's name.
 pub const NAME: &str = "declare";
 /// Record: the hash of the buckets, policies and users that were last applied.
 const DECLARED: &str = "declared";

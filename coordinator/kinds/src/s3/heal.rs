@@ -17,7 +17,6 @@ use super::render::{BUCKET, signed};
 use super::settings::Settings;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, ShutOut, parts};
 
-/// The procedure's name.
 pub const NAME: &str = "heal";
 /// Record: the start time of the last complete heal, in milliseconds.
 const HEALED: &str = "healed";

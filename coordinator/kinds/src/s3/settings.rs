@@ -22,7 +22,7 @@ use crate::kind::{Problem, claims, parts, publish};
 pub const IMAGE: &str = "muster/minio:2026-02-12-p1";
 /// The image of Muster 0.1 and 0.2, and of every stored spec that names none.
 pub const FIRST_IMAGE: &str = "muster/minio:2026-02-12";
-/// User and bucket of a service that names none.
+/// The default name of the user and the bucket.
 const DEFAULT: &str = "app";
 /// The limit on each of buckets, policies and users, because they add steps to the `declare` procedure.
 const DECLARED_MAX: usize = 20;
@@ -33,14 +33,14 @@ const HOSTS_MIN: u64 = 3;
 const HOSTS_DEFAULT: u64 = 3;
 const DRIVES_PER_HOST_MAX: u64 = 4;
 
-/// How many members, and what for.
+/// Whether the service is distributed across hosts or is a single server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// Survives the loss of a host.
+    /// Erasure-coded across several hosts, so that it survives the loss of one.
     #[default]
     Distributed,
-    /// One host, one drive.
+    /// One server with one drive.
     Single,
 }
 

@@ -11,7 +11,6 @@ use super::reason;
 use super::settings::Settings;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, UpdateStep};
 
-/// The procedure's name.
 pub const NAME: &str = "try-image";
 /// Record: the image that passed, or that all members run.
 const PASSED: &str = "image";

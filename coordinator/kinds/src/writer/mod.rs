@@ -32,7 +32,7 @@ const CONFIG: &str = "/muster/writer.json";
 const OUTDATED: &str =
     "the writer exits; if an earlier Muster built its image, run `muster image build writer`";
 const STATUS_PORT: u16 = 9_099;
-/// Fewer would not see a gap of half a second.
+/// The lowest rate, per second, that detects a write gap of half a second.
 const WRITES_MIN: u64 = 20;
 const WRITES_DEFAULT: u64 = 50;
 /// User and group of the image.
@@ -43,7 +43,6 @@ const LIMITS: Limits =
 /// The kind `writer`.
 pub struct Writer;
 
-/// Its settings.
 struct Settings {
     target: Option<Name>,
     /// For an app: `https://HOST@GATEWAY,.../PATH`.
@@ -140,7 +139,7 @@ impl Kind for Writer {
             one_per_host: false,
             never_with: Vec::new(),
             host_ports: Vec::new(),
-            // Its ledger is worth nothing on another host, and there must be one at a time.
+            // The write log is on this host's disk, and only one writer may run at a time.
             has_data: true,
             exclusive: true,
         }
@@ -186,7 +185,7 @@ impl Kind for Writer {
         }
     }
 
-    /// Ready = it has been acknowledged steadily for a while; a gap makes it not ready for a while.
+    /// The writer is ready once its writes have been acknowledged for a while without a gap.
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         let mut seen = parts::observed(status);
         let is_http = Settings::of(spec).url.is_some();

@@ -29,7 +29,7 @@ fn it_is_rendered_as_the_golden_files_say() {
     compare("writer/drill", &drill(r#"{"kind":"postgres"}"#).render(0));
 }
 
-/// Others would never have a write acknowledged.
+/// Any other user's writes would be rejected.
 #[test]
 fn it_logs_in_as_a_user_who_may_write() {
     let login = |target: &str| {

@@ -44,7 +44,7 @@ pub(super) fn data_at_risk(state: &State, host: &HostId, now: Timestamp) -> Opti
     })
 }
 
-/// The fault as the host's agent is told it; absent if it has a task of its own.
+/// The fault as it is sent to the host's agent; `None` if it has its own task kind.
 ///
 /// # Errors
 /// A coordinator's endpoint is not an IP address.
@@ -132,7 +132,7 @@ fn neighbours(state: &State, host: &HostId, drill: &DrillSpec, now: Timestamp) -
     refusal.or_else(|| would_stop(root).filter(|_| drill.fault == Fault::KillGatewayHost))
 }
 
-/// Why a service would not wait for the data on a host that is away for so long: a new copy elsewhere is not undone.
+/// The refusal if an outage of this length would make the service replace a member with data, which cannot be undone.
 fn given_up(state: &State, name: &Name, away: Millis) -> Option<Reason> {
     let row = state.services.get(name)?;
     let layout = layout_of(name, row)?;

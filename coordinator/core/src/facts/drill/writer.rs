@@ -23,7 +23,6 @@ pub struct Request<'a> {
 /// How a service is measured.
 #[derive(Debug, Clone, Copy)]
 pub struct Load<'a> {
-    /// The service.
     pub service: &'a Name,
     /// For an app, the path to request; absent = the default.
     pub path: Option<&'a str>,

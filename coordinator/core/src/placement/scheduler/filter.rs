@@ -16,7 +16,7 @@ use crate::state::{Host, Member, Phase};
 
 type Filter = fn(&Request<'_>, &HostId, &Host) -> Result<(), Exclusion>;
 
-/// All of them, the cheapest and plainest first.
+/// All filters, the cheapest and simplest first.
 pub const ALL: &[Filter] = &[
     up,
     open,
@@ -34,7 +34,7 @@ pub const ALL: &[Filter] = &[
     ports,
 ];
 
-/// The filters of what members use up on a host, as far as a service asks for more of it than before.
+/// The filters for the resources of which `now` needs more than `before`.
 pub fn of_more(before: &Layout, now: &Layout) -> Vec<Filter> {
     let is_new = |port: &HostPort| !before.host_ports.contains(port);
     let filters: [(Filter, bool); 3] = [
@@ -45,9 +45,9 @@ pub fn of_more(before: &Layout, now: &Layout) -> Vec<Filter> {
     filters.into_iter().filter(|(_, more)| *more).map(|(filter, _)| filter).collect()
 }
 
-/// Memory that stays with the system, the agent and the Docker Engine.
+/// The memory reserved for the operating system, the agent and Docker.
 pub const MEMORY_RESERVED: u64 = 256 << 20;
-/// How often the CPU of a host may be promised: a limit is a cap, not a reservation.
+/// The factor by which CPU limits may exceed a host's CPUs. A limit is a cap, not a reservation.
 const CPU_OVERCOMMIT: u64 = 8;
 
 fn pass_if(fits: bool, why: impl FnOnce() -> Exclusion) -> Result<(), Exclusion> {
@@ -76,14 +76,14 @@ fn open(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion>
     }
 }
 
-/// Members of a lost platform run on there: something of the same name beside them could take their place.
+/// Excludes hosts that may still run members of a lost platform, which a new member of the same name could displace.
 fn adopted(_: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
     let found = host.conditions.iter().any(|condition| condition.code == FOUND_MEMBERS);
     pass_if(!found, || Exclusion::ForeignMembers)?;
     pass_if(host.inventory.is_none(), || Exclusion::InventoryPending)
 }
 
-/// What runs there stays; it may need the rest.
+/// Excludes hosts that are low on disk space, which their existing members may need.
 fn disk(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
     // A backup sidecar stores next to nothing, and archives the logs that fill the disk.
     if policy_of(request.row).affinity == Affinity::Bound {
@@ -116,7 +116,7 @@ pub fn not_encrypted(host: &Host) -> Option<Exclusion> {
     }
 }
 
-/// Why `place` keeps a service off a host; absent = it does not.
+/// Why `place` excludes a host, if it does.
 pub fn not_allowed(place: &PlaceSpec, host: &Host) -> Option<Exclusion> {
     if !place.hosts.is_empty() && !place.hosts.contains(&host.name) {
         return Some(Exclusion::NotListed);
@@ -157,7 +157,7 @@ fn volumes(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclus
 }
 
 fn one_per_host(request: &Request<'_>, id: &HostId, _: &Host) -> Result<(), Exclusion> {
-    // Whose slot it is given runs there until it serves.
+    // An outgoing member runs until its replacement serves.
     let outgoing =
         || request.state.members_on(id).any(|(_, m)| m.is_of(request.service) && m.phase == Phase::Outgoing);
     let shared =
@@ -174,7 +174,7 @@ fn apart(request: &Request<'_>, id: &HostId, _: &Host) -> Result<(), Exclusion> 
 
 fn never_with(request: &Request<'_>, id: &HostId, _: &Host) -> Result<(), Exclusion> {
     let never = &request.layout.never_with;
-    // One that is being retired may still run.
+    // A retiring member may still be running.
     let clash = request.state.members.on(id).map(|(_, m)| m).find(|m| never.contains(&m.slot.service));
     clash.map_or(Ok(()), |other| Err(Exclusion::HasSlot(other.slot.clone())))
 }
@@ -188,8 +188,8 @@ fn zones(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion
     pass_if(!shared, || Exclusion::ZoneTaken { zone: host.zone.clone(), service: request.service.clone() })
 }
 
-/// What the members take whose containers may exist on the host beside the new one, by their service. Who is in its slot now is gone
-/// before it is placed; one that runs on until it serves, or is still being stopped, counts, and so does one whose standby is there.
+/// The service and layout of each member that uses resources on the host. This includes outgoing and retiring members and
+/// standbys, but not the slot's current member, which is removed first.
 fn taken<'a>(request: &'a Request<'_>, id: &'a HostId) -> impl Iterator<Item = (&'a Name, Layout)> {
     let goes_first = move |member: &Member| {
         member.phase == Phase::Active && member.slot.index == request.slot && member.is_of(request.service)
@@ -207,7 +207,7 @@ fn taken<'a>(request: &'a Request<'_>, id: &'a HostId) -> impl Iterator<Item = (
     )
 }
 
-/// Sum of a limit over them.
+/// The sum of one resource limit over the host's members.
 fn promised(request: &Request<'_>, id: &HostId, amount: impl Fn(&muster_model::plan::Limits) -> u64) -> u64 {
     taken(request, id).map(|(_, layout)| amount(&layout.limits)).sum()
 }

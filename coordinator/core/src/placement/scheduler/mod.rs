@@ -20,23 +20,21 @@ use crate::placement::single;
 use crate::state::command::NewBlock;
 use crate::state::{Host, Member, Phase, Service, State};
 
-/// Where a member goes.
+/// The placement of a new member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Choice {
-    /// The host.
     pub host: HostId,
-    /// Its addresses.
     pub addresses: Vec<Attachment>,
-    /// Blocks that these need.
+    /// The address blocks to allocate to the host for those addresses.
     pub blocks: Vec<NewBlock>,
 }
 
-/// Why no host fits: how many hosts each filter refused, with its words.
+/// Why no host fits: the hosts that were excluded, by reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NoHost {
     /// The hosts that were excluded, by reason.
     pub refused: BTreeMap<Exclusion, Vec<Name>>,
-    /// Setting of the service that keeps hosts away -> how many.
+    /// The number of hosts that each setting of the service excludes.
     fields: BTreeMap<&'static str, usize>,
 }
 
@@ -48,7 +46,7 @@ impl NoHost {
         self.refused.entry(why).or_default().push(host.clone());
     }
 
-    /// Path, below the service, of the setting that keeps most hosts away; absent = none does, there are too few.
+    /// The service's setting that excludes the most hosts. `None` if there are simply too few hosts.
     #[must_use]
     pub fn field(&self) -> Option<&'static str> {
         self.fields.iter().max_by_key(|(_, hosts)| **hosts).map(|(field, _)| *field)
@@ -69,20 +67,20 @@ impl std::fmt::Display for NoHost {
     }
 }
 
-/// The order in which hosts are preferred: fields from the top, smaller is better. The last two make it total.
+/// A host's rank. Fields are compared in order, and smaller is better. The last two break all ties.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
-    /// Not where its owner's member is, although it is for that one.
+    /// The member is a sidecar, and the member that it serves is on another host.
     astray: bool,
     /// It is a job, and would have to wait for the mesh of this host.
     without_mesh: bool,
-    /// Members there that should be on a host of their own, like this one.
+    /// Members on this host that, like this one, should have a host of their own.
     crowded: usize,
     /// Members of the same service on this host.
     same_service: usize,
-    /// Empty slots of the same service that could still go there: the host that few others can take comes first.
+    /// Other empty slots of the service that could use this host. Hosts that few of them can use are taken first.
     wanted_by_others: usize,
-    /// Members that were in this slot and leave the host, or are to be replaced there.
+    /// Earlier members of this slot on this host that are leaving or being replaced.
     leaving: usize,
     /// Members of the same service in its zone.
     same_zone: usize,
@@ -91,7 +89,6 @@ struct Score {
     just_returned: bool,
     /// Members of any service.
     members: usize,
-    /// Name, then identity.
     name: Name,
     host: HostId,
 }
@@ -102,7 +99,6 @@ pub(crate) struct Request<'a> {
     pub service: &'a Name,
     pub row: &'a Service,
     pub layout: &'a Layout,
-    /// The slot.
     pub slot: u32,
     /// Members of the service in its other slots.
     pub siblings: Vec<&'a Member>,
@@ -110,7 +106,7 @@ pub(crate) struct Request<'a> {
     pub companions: Vec<(&'a Name, &'a Service)>,
 }
 
-/// Chooses a host for a slot of the service. A member that is in it does not count: it is to be replaced.
+/// Chooses a host for a slot. The slot's current member is ignored, because it is being replaced.
 pub fn choose(state: &State, service: &Name, layout: &Layout, slot: u32) -> Result<Choice, NoHost> {
     let Some(row) = state.services.get(service) else { return Err(NoHost::default()) };
     let followers = single::followers_memory(service, row);
@@ -135,7 +131,7 @@ fn best_host(
     let siblings = planned.filter(|m| m.slot.index != slot).collect();
     let request =
         Request { state, service, row, layout, slot, siblings, companions: companions(state, service) };
-    // Filters cost much more than scores: only hosts that would be preferred to the chosen one meet them.
+    // Filters cost much more than scores, so sort first and stop at the first host that fits.
     let mut hosts: Vec<(&HostId, &Host)> = candidates(state, service, slot).collect();
     hosts.sort_by_cached_key(|(id, host)| score(&request, id, host));
     let mut unfit = BTreeMap::new();
@@ -152,7 +148,7 @@ fn best_host(
     Err(refused)
 }
 
-/// What each host is for a slot: its score, or why it cannot take it.
+/// Each host's score for a slot, or the reason why it is excluded.
 #[must_use]
 pub fn verdicts(state: &State, service: &Name, layout: &Layout, slot: u32) -> Vec<(Name, String)> {
     let Some(row) = state.services.get(service) else { return Vec::new() };
@@ -183,7 +179,7 @@ fn candidates<'a>(
     state.hosts.iter().filter(move |(id, _)| only.is_none_or(|only| only == *id))
 }
 
-/// Why a member's own host cannot give it what its service asks for now. Judged is only what that asks more of than before.
+/// Why a member no longer fits on its host. Only requirements that have grown are checked.
 #[must_use]
 pub fn outgrown(state: &State, member: &Member, before: &Layout, now: &Layout) -> Option<Exclusion> {
     let (service, slot) = (&member.slot.service, member.slot.index);
@@ -241,7 +237,7 @@ fn replaces_lost(request: &Request<'_>) -> bool {
     request.state.members.of(request.service).any(|(_, m)| m.slot.index == request.slot && is_down(&m.host))
 }
 
-/// The host that is best for a slot, because its owner's member that it is for is there; absent = any.
+/// The preferred host of a sidecar: that of the member that it serves.
 pub(crate) fn beside<'a>(state: &'a State, row: &Service, slot: u32) -> Option<&'a HostId> {
     let parent = row.parent.as_ref().filter(|_| policy_of(row).sidecar)?;
     let slot = match policy_of(row).affinity {
@@ -290,7 +286,7 @@ fn find_address(
     let Some(subnet) = spec.map(|spec| spec.subnet) else {
         return Err(Exclusion::NetworkUndefined(network.clone()));
     };
-    // A block is one host's: its addresses are nobody's elsewhere.
+    // A block belongs to one host, so only that host's members can hold its addresses.
     let here =
         state.members_on(id).flat_map(|(_, member)| member.held_addresses()).chain(state.kept_addresses(id));
     let taken: BTreeSet<Ipv4Addr> = here.filter(|a| a.network == *network).map(|a| a.address).collect();

@@ -15,7 +15,6 @@ use crate::state::State;
 /// The name and help text of a metric. A name that ends in `_total` is a counter, and any other a gauge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metric {
-    /// Its name.
     pub name: &'static str,
     /// What it means.
     pub help: &'static str,
@@ -26,9 +25,7 @@ pub struct Metric {
 pub struct Sample {
     /// Its metric.
     pub metric: Metric,
-    /// Its labels.
     pub labels: Vec<(&'static str, String)>,
-    /// Its value.
     pub value: f64,
 }
 

@@ -29,7 +29,7 @@ pub fn moved_group(state: &State, id: MemberId) -> Option<Group<'_>> {
 /// Whether the group can move, or fail over.
 ///
 /// # Errors
-/// Why not.
+/// What prevents it, such as a missing confirmation or an unusable copy.
 pub fn check(state: &State, group: &Group<'_>, confirm_lost: bool, now: Timestamp) -> Result<(), Reason> {
     let present = match group.is_unavailable() {
         true if !confirm_lost && !group.all_copies(VolumeCopy::is_sealed) => {

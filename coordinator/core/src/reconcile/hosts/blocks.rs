@@ -1,7 +1,8 @@
-//! Takes blocks of networks back from hosts that have no member there any more, once something else needs them: the network is
-//! gone, has another subnet, or has no free block left. Until then a host keeps its block, for members that return.
-//! A block with the address of a kept member stays, unless the spec gives that address or its network another use.
-//! Also gives every agent a block in the monitoring network, while the platform has a service that it deals with.
+//! Reclaims address blocks from hosts without members in a network, once that network is removed, changes its subnet or runs
+//! out of blocks. Until then a host keeps its block for members that return. A block with the address of a kept member
+//! stays, unless the spec gives that address or its network another use.
+//!
+//! Also gives every agent a block in the monitoring network, while the platform has a service that agents use there.
 
 use std::net::Ipv4Addr;
 

@@ -4,7 +4,7 @@ use crate::plan::certificates;
 use crate::state::State;
 use crate::state::command::{Command, CommandKind};
 
-/// The CA before is dropped when no agent, coordinator or service needs it.
+/// Drops the previous CA once no agent, coordinator or service needs it.
 pub fn authority(state: &State) -> Vec<Command> {
     let Some(ca) = state.ca.as_ref().filter(|ca| ca.rotation.is_some()) else { return Vec::new() };
     if !state.ca_waits_for().is_empty() || !certificates::of_another_ca(state).is_empty() {

@@ -16,10 +16,10 @@ use crate::reconcile::reason::{named_by_dns, no_other_host, unknown_kind, unplac
 use crate::state::command::{Command, CommandKind};
 use crate::state::{Operation, OperationKind, Outcome, State};
 
-/// After a step that failed or was cancelled, the same one is not begun again before this.
+/// The delay before a failed or cancelled operation is started again.
 const PAUSE: Millis = Millis::seconds(600);
 
-/// At most one command per family that no operation holds.
+/// At most one command per service group that no operation has locked.
 pub fn drain(state: &State, now: Timestamp) -> Vec<Command> {
     if brake(state).is_some() {
         return Vec::new();
@@ -37,7 +37,7 @@ pub fn drain(state: &State, now: Timestamp) -> Vec<Command> {
     .collect()
 }
 
-/// The next member of a service that leaves a draining host, or the role that does.
+/// The next operation that moves a member of the service, or its primary role, off a draining host.
 fn next(state: &State, name: &Name, now: Timestamp) -> Option<OperationKind> {
     let draining = |host: &HostId| {
         state.hosts.get(host).is_some_and(|row| row.is_up() && row.scheduling == Scheduling::Draining)
@@ -63,14 +63,14 @@ pub fn follows(state: &State, id: MemberId) -> bool {
     Group::of(state, id).is_some_and(|group| group.first().0 != id)
 }
 
-/// A member that stays gives at least its leading role away: best to a host that keeps what it has, and never to one that is left
-/// as urgently as its own, or two such hosts would pass it to and fro.
+/// A switchover away from a member that stays on its host. The target's host must have a lower urgency, the lowest first, or
+/// two such hosts would pass the role back and forth.
 pub fn role(state: &State, name: &Name, slot: u32, now: Timestamp) -> Option<OperationKind> {
     let (facts, kind) = (service_facts(state, name, now)?, kind_of(state.services.get(name)?)?);
     if !kind.leads(&facts, slot) {
         return None;
     }
-    // With several leaders, another slot's rise takes nothing away from this one: only its own heir does.
+    // With several primaries, only promoting this one's own failover candidate demotes it.
     let several = facts.members.iter().filter(|m| kind.leads(&facts, m.slot)).count() > 1;
     let own = facts.members.iter().find(|m| m.slot == slot)?;
     let to = (1..=urgency(own)).find_map(|limit| {
@@ -83,7 +83,7 @@ pub fn role(state: &State, name: &Name, slot: u32, now: Timestamp) -> Option<Ope
     Some(OperationKind::Switchover { to: Some(to) })
 }
 
-/// How urgently a member's host is left; 0 = it keeps what it has.
+/// How urgently a member's host is being vacated; 0 if it is not.
 const fn urgency(member: &MemberFacts) -> u8 {
     match member.scheduling {
         Scheduling::Open | Scheduling::Cordoned => 0,
@@ -92,7 +92,7 @@ const fn urgency(member: &MemberFacts) -> u8 {
     }
 }
 
-/// Why a member stays on its host although that is to be emptied; absent = it can leave.
+/// Why a member cannot leave a draining host, if it cannot.
 #[must_use]
 pub fn stays(state: &State, name: &Name, slot: u32, host: &HostId, now: Timestamp) -> Option<Reason> {
     // A job's member is removed once its run has ended, and a backup sidecar with its owner's member.
@@ -119,7 +119,7 @@ pub fn stays(state: &State, name: &Name, slot: u32, host: &HostId, now: Timestam
     if state.services.get(name).is_some_and(|row| policy_of(row).keeps_hosts) {
         return Some(named_by_dns(name, slot));
     }
-    // Maybe its disk is only not mounted.
+    // Its disk may only be unmounted.
     if layout.exclusive && state.members_of(name).get(&slot).is_some_and(|(_, row)| row.has_lost_data()) {
         return Some(reason::data_lost(name, slot));
     }

@@ -16,7 +16,7 @@ use crate::reconcile::reason::stop_guard_failed;
 use crate::state::command::{Command, CommandKind};
 use crate::state::{Host, Member, OperationKind, Phase, State};
 
-/// What a host's services need before it can rest; the rest itself once they need nothing more.
+/// Prepares the services of each host that enters maintenance, then stops its members.
 pub fn maintenance(state: &State, now: Timestamp) -> Vec<Command> {
     let prepared = state.hosts.iter().filter(|(_, host)| host.is_in_maintenance() && host.works());
     prepared.flat_map(|(id, host)| prepare(state, id, host, now)).collect()
@@ -48,7 +48,7 @@ fn prepare(state: &State, id: &HostId, host: &Host, now: Timestamp) -> Vec<Comma
     commands
 }
 
-/// Services with members on the host, children among them.
+/// The services with members on the host, including child services.
 fn services_on<'a>(state: &'a State, id: &'a HostId) -> Vec<&'a Name> {
     let mut names: Vec<&Name> = state.members_on(id).map(|(_, member)| &member.slot.service).collect();
     names.sort();
@@ -56,7 +56,7 @@ fn services_on<'a>(state: &'a State, id: &'a HostId) -> Vec<&'a Name> {
     names
 }
 
-/// The next thing of a service that leaves the host: a leading role, or a member that it cannot do without.
+/// The next operation that moves a primary role, or a member that the service cannot run without, off the host.
 fn moved(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<OperationKind> {
     let here: Vec<u32> = state
         .members_of(name)
@@ -94,7 +94,7 @@ fn stops(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<Stri
     result.stops_writes.remove(id).or_else(|| result.stops_reads.remove(id))
 }
 
-/// What keeps the members of a host from being stopped now, one sentence each; nothing if they may be.
+/// The reasons why the host's members cannot be stopped yet.
 #[must_use]
 pub fn waits(state: &State, id: &HostId, outage: bool, now: Timestamp) -> Vec<String> {
     let why = obstacles(state, id, outage, now);
@@ -157,7 +157,7 @@ fn waits_for(state: &State, name: &Name, id: &HostId, outage: bool, now: Timesta
     ordered.or_else(|| behind(&facts, id)).or_else(|| may_not_stop(kind, &facts, &here))
 }
 
-/// A member elsewhere that does not carry the service now.
+/// Reports a member on another host that is not ready or has not caught up.
 fn behind(facts: &ServiceFacts<'_>, id: &HostId) -> Option<String> {
     let carries =
         |member: &&MemberFacts| member.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up);
@@ -165,7 +165,7 @@ fn behind(facts: &ServiceFacts<'_>, id: &HostId) -> Option<String> {
     Some(format!("{}/{} on {} has not caught up", facts.name, other.slot, other.host_name))
 }
 
-/// The kind's own guard, which judges the others as they are.
+/// The kind's objection to stopping any of these members.
 fn may_not_stop(kind: &dyn Kind, facts: &ServiceFacts<'_>, here: &[&MemberFacts]) -> Option<String> {
     here.iter().find_map(|member| {
         let why = kind.may_stop(facts, member.member).err()?;
@@ -173,7 +173,7 @@ fn may_not_stop(kind: &dyn Kind, facts: &ServiceFacts<'_>, here: &[&MemberFacts]
     })
 }
 
-/// Its agent stands by it that nothing of the platform runs on it, or it is away with everything on it.
+/// Whether maintenance is in effect: the agent has confirmed that all members are stopped, or the host has since gone down.
 #[must_use]
 pub fn rests(state: &State, id: &HostId) -> bool {
     let rests =
@@ -181,7 +181,7 @@ pub fn rests(state: &State, id: &HostId) -> bool {
     state.hosts.get(id).is_some_and(rests)
 }
 
-/// Why maintenance of this host is refused at once, with everything that would stop.
+/// Why a request for maintenance is refused, including every service that would stop.
 #[must_use]
 pub fn refusal(
     state: &State,

@@ -23,7 +23,7 @@ pub fn publish(state: &State) -> Vec<Command> {
             row.is_some_and(|row| row.rendering.is_some() && row.told.is_none())
         };
         let told: Vec<MemberId> = on_host.iter().filter(untold).copied().collect();
-        // A member that no published plan ever held still needs the agent's word that nothing of it is there.
+        // Even for a member that was never in a published plan, the agent must confirm that nothing of it exists.
         if hash == host.plan_hash && dropped.is_empty() && told.is_empty() {
             continue;
         }

@@ -1,5 +1,5 @@
-//! Records what happens once: a cluster was formed, a member has data. Both stay true for good. And with
-//! which revision and image a service served: an older image may not read its files.
+//! Records two permanent facts: that a cluster was formed, and that a member has data. Also records the revision and image
+//! with which a service has served, because an older image may not read its data.
 
 use crate::facts::policy_of;
 use muster_model::ids::Name;
@@ -67,8 +67,8 @@ fn formed(state: &State, name: &Name, service: &Service, now: Timestamp) -> Opti
     kind_of(service)?.is_formed(&facts).then_some(Act::Formed)
 }
 
-/// All members serve with one image, or a first one with an image that has no way back: it may have written
-/// what no older one reads. Not in a part: the members of etcd write that only once all of them can read it.
+/// Records an image once all members serve with it, or once the first does if it cannot be downgraded. The latter does not
+/// apply to child services: etcd writes its new format only after all members are upgraded.
 fn served_image(state: &State, name: &Name, service: &Service) -> Option<Act> {
     let line = policy_of(service).release_line?;
     let known = service.records.get(SERVED_IMAGE).map(String::as_str);
@@ -83,12 +83,12 @@ fn served_image(state: &State, name: &Name, service: &Service) -> Option<Act> {
     (known != Some(image)).then(|| Act::Record { key: SERVED_IMAGE.to_owned(), value: image.to_owned() })
 }
 
-/// An update from one image to the other is allowed, and the way back is not.
+/// Whether the update is allowed but the reverse is not.
 fn is_one_way(line: &ReleaseLine, from: &str, to: &str) -> bool {
     line.judge("image", from, to).is_ok() && line.judge("image", to, from).is_err()
 }
 
-/// The image of the container that serves; absent = none does, or it is an earlier one.
+/// The member's image, if it is ready and its container matches its rendering.
 fn serves_with(member: &Member) -> Option<&str> {
     let rendering = member.rendering.as_ref()?;
     let seen = member.observed.as_ref()?;

@@ -1,4 +1,4 @@
-//! Makes and updates the child services that a service brings along, and clears away what nobody owns any more.
+//! Creates and updates child services, and removes services that no longer have an owner.
 
 use crate::facts::policy_of;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ fn children(state: &State, owner: &Name, commands: &mut Vec<Command>) {
                 let parent = ServiceParent { owner: owner.clone(), role: child.role, order: child.order };
                 vec![Act::Create { spec, parent: Some(parent), internal: None }]
             }
-            // A name that is taken by a service of the operator's own is refused by the dry run, never taken over.
+            // Never overwrite a top-level service of the same name. The dry run refuses that conflict.
             Some(row) if row.parent.is_some() && *row.spec != *spec => vec![Act::SetSpec { spec }],
             Some(_) => Vec::new(),
         };
@@ -72,7 +72,7 @@ fn children(state: &State, owner: &Name, commands: &mut Vec<Command>) {
     }
 }
 
-/// As the owner's spec says, but with the image and the members that the part keeps.
+/// The child's spec as its owner generates it, except for an image or member count that cannot be rolled back.
 fn as_it_may_be(state: &State, name: &Name, part: &Service, mut written: ServiceSpec) -> ServiceSpec {
     if let Some((image, _)) = kept_image(part, &written) {
         written.settings.insert("image".to_owned(), image.into());
@@ -83,9 +83,8 @@ fn as_it_may_be(state: &State, name: &Name, part: &Service, mut written: Service
     written
 }
 
-/// More members than its owner's spec asks for, of a part that cannot be made smaller. With fewer slots than
-/// members it would count its majority wrong, and nobody would take the place of one that is lost. One that is
-/// not formed yet begins with whoever is placed.
+/// The member count of a child that cannot shrink to what its owner's spec requests. With fewer slots than members, its
+/// quorum would be miscalculated and a lost member would not be replaced. It can still shrink until it is formed.
 fn kept_members(
     state: &State,
     name: &Name,
@@ -97,9 +96,8 @@ fn kept_members(
     (highest > kind.layout(name, written).slots).then(|| kind.keeps_members(highest)).flatten()
 }
 
-/// The image that a part keeps although its owner's spec names another one, and why: that one may not read
-/// what was written since. So an owner whose update failed after that of its part can go back, and the part
-/// serves on.
+/// The image that a child keeps because the one in its owner's spec may not read its data, with the reason. This lets an
+/// owner roll back after its child was upgraded.
 #[must_use]
 pub fn kept_image<'a>(part: &'a Service, written: &ServiceSpec) -> Option<(&'a str, String)> {
     let served = part.records.get(SERVED_IMAGE)?;

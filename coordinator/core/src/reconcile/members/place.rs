@@ -11,13 +11,13 @@ use crate::state::command::{Act, Command, CommandKind, LogMeta};
 
 /// One command per service with empty slots.
 ///
-/// Safety of this order: each placement is tried on a copy, so that the next one sees its address and its load.
+/// Each placement is applied to a copy of the state, so that the next one sees its address and its load.
 pub fn place(state: &State, now: Timestamp) -> Vec<Command> {
     fill_all(state, now).0
 }
 
-/// The state with every empty slot filled that can be; absent if there is none. Room that a member is about to take is nobody
-/// else's: whoever takes a member away for a new one asks here whether there is any left.
+/// The state after all possible placements; `None` if there are none. Check the capacity for a replacement against this, so
+/// that it takes none that an empty slot needs.
 pub fn filled(state: &State, now: Timestamp) -> Option<State> {
     fill_all(state, now).1
 }
@@ -31,7 +31,7 @@ fn fill_all(state: &State, now: Timestamp) -> (Vec<Command>, Option<State>) {
     for name in state.services.keys() {
         let scratch = copy.as_ref().unwrap_or(state);
         let Some((after, acts)) = fill(scratch, name, now) else { continue };
-        // The fence is that of the real state, the numbers of members those of the copy.
+        // The fence comes from the real state, and the member IDs from the copy.
         commands.push(Command::internal(CommandKind::Service {
             service: name.clone(),
             seen: state.fence(name),
@@ -42,7 +42,7 @@ fn fill_all(state: &State, now: Timestamp) -> (Vec<Command>, Option<State>) {
     (commands, copy)
 }
 
-/// The empty slots of one service, and the state with them filled.
+/// Fills one service's empty slots. Returns the resulting state and the acts.
 pub fn fill(state: &State, name: &Name, now: Timestamp) -> Option<(State, Vec<Act>)> {
     let service = state.services.get(name)?;
     if service.removing.is_some() || crate::facts::restore::is_withheld(state, name) {

@@ -10,12 +10,12 @@ use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
 use crate::state::{Member, Phase, Rendering, Service, State};
 
-/// Longest JSON of one command, unless a single member's is longer: the log takes no entry of more than 2 MiB.
+/// The JSON size limit of a command, which only a single member may exceed. Log entries are limited to 2 MiB.
 const COMMAND_MAX: usize = 1 << 20;
 
 /// One command per service with members to render.
 pub fn render(state: &State) -> Vec<Command> {
-    // Hardly ever is one missing: otherwise nobody's family has to be looked through.
+    // Fast path: if no secret is missing anywhere, skip the check of each service group.
     let has_all = |(name, service)| secrets_of(name, service).all(|name| state.secrets.contains_key(&name));
     let complete = state.services.iter().all(has_all);
     let ready = |name: &Name| complete || has_secrets(state, name);
@@ -27,7 +27,7 @@ pub fn render(state: &State) -> Vec<Command> {
     commands.collect()
 }
 
-/// As many of its members as one command takes; the next round finds the others.
+/// Renders as many members as fit into one command. The next round renders the rest.
 fn members(state: &State, service: &Service, newest: Option<&Source<'_>>, name: &Name) -> Vec<Act> {
     let (mut acts, mut length) = (Vec::new(), 0);
     let incoming = state.members.of(name).filter(|(_, row)| row.phase == Phase::Incoming);
@@ -60,7 +60,7 @@ fn member(state: &State, service: &Service, newest: &Source<'_>, id: MemberId, r
             acts.push(Act::Pend { member: id, rendering: None });
         }
         if present.revision != service.revision {
-            // A revision that changes nothing for this member: it has it already.
+            // The revision changes nothing for this member, so only record it.
             let rendering = Rendering { revision: service.revision, ..present.clone() };
             acts.push(Act::Render { member: id, rendering });
         }
@@ -77,12 +77,12 @@ fn member(state: &State, service: &Service, newest: &Source<'_>, id: MemberId, r
         return withdrawn.into_iter().chain(refresh(state, id, row)).collect();
     }
     if runs.is_none_or(|p| p.container_hash == rendering.container_hash) {
-        // Nothing runs yet, or only files that are reloaded differ: no turn needed.
+        // No rolling update is needed: nothing runs yet, or only reloadable files differ.
         return vec![Act::Render { member: id, rendering }];
     }
     let mut acts = vec![Act::Pend { member: id, rendering: Some(rendering) }];
     if policy_of(service).sidecar {
-        // An operation would hold the whole family for something that nobody depends on.
+        // An operation would lock the whole service group for a sidecar that nothing depends on.
         acts.push(Act::Adopt { member: id });
         return acts;
     }
@@ -115,7 +115,7 @@ pub fn is_current(state: &State, id: MemberId, row: &Member) -> bool {
     })
 }
 
-/// A member that waits for its turn keeps its old revision, but learns where its peers are now.
+/// Renders a member that awaits its update with its old revision and current peers, if that keeps its container.
 fn refresh(state: &State, id: MemberId, row: &Member) -> Option<Act> {
     let present = row.rendering.as_ref()?;
     let source = Source::new(state, &row.slot.service, present.revision)?;

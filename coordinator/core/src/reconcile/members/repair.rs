@@ -11,9 +11,9 @@ use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
 use crate::state::{Member, Service, State};
 
-/// One that only starts serves by then.
+/// The time within which a starting member normally serves.
 const PATIENCE: Millis = Millis::seconds(30);
-/// One that ended is usually running again by then.
+/// The time within which an exited container normally runs again.
 const RESTARTED: Millis = Millis::seconds(10);
 
 /// At most one command per service.
@@ -30,12 +30,12 @@ pub fn mend(state: &State, now: Timestamp) -> Vec<Command> {
         .collect()
 }
 
-/// It is to run, and has something new to become.
+/// Whether the member is started and has a pending rendering.
 fn waits(row: &Member) -> bool {
     row.started && row.pending.is_some()
 }
 
-/// The only member of a part, once it has not served for a while.
+/// Updates the only member of a stateless child service once it has not served for a while.
 fn of_a_part(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Vec<Act>> {
     let layout = layout_of(name, service)?;
     let alone = service.parent.is_some() && layout.slots == 1 && !layout.has_data;
@@ -43,8 +43,8 @@ fn of_a_part(state: &State, name: &Name, service: &Service, now: Timestamp) -> O
     Some(vec![Act::Adopt { member }])
 }
 
-/// All that fail of a service that was never formed and of which nobody serves: its image was mistyped, say,
-/// and one member with the right one would wait for the others.
+/// Updates all failing members of a service that was never formed and has no ready member, as with a mistyped image. In a
+/// rolling update, the first member would wait for the others.
 fn of_a_new_service(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Vec<Act>> {
     let serves = |row: &Member| row.observed.as_ref().is_some_and(|seen| seen.ready);
     let new = !service.formed && kind_of(service)?.is_made_once(name, &service.spec);
@@ -52,7 +52,7 @@ fn of_a_new_service(state: &State, name: &Name, service: &Service, now: Timestam
         return None;
     }
     let facts = service_facts(state, name, now)?;
-    // One that has just started is about to say something, and may be one of those that serve together.
+    // A member that has just started may be about to form the cluster with the others.
     let fails = |member: &MemberFacts| {
         let long = |span| now.since(member.seen_since) >= span;
         let failed = |seen: &Observed| match seen.running {
@@ -80,7 +80,7 @@ mod tests {
 
     use super::*;
 
-    /// Seen a moment before it ran again, a server of a new NATS was taken from the others just when they served together.
+    /// Re-creating a NATS server that has only exited briefly could remove it just as the cluster forms.
     #[test]
     fn a_member_of_a_new_service_that_ended_a_moment_ago_keeps_what_it_has() {
         let mut world = World::new(3);

@@ -28,7 +28,7 @@ use crate::state::{
 /// How long after a host is marked down a fenced failover has priority over the replacement of proxies.
 const FAILOVER_FIRST: Millis = Millis::seconds(3);
 
-/// At most one command per service.
+/// Returns at most one command per service.
 pub fn retire(state: &State, now: Timestamp) -> Vec<Command> {
     let mut commands = Vec::new();
     let mut room = Room::default();
@@ -69,7 +69,7 @@ fn undrain(state: &State, name: &Name) -> impl Iterator<Item = Act> {
     drained.map(|(member, _)| Act::Drain { member, change: DrainChange::End })
 }
 
-/// Whether the replacement of a lost member has to wait for the present step of its family's operation.
+/// Whether the replacement of a lost member has to wait for the current step of its service group's operation.
 fn is_deferred(state: &State, service: &Service, id: MemberId, member: &Member) -> bool {
     let name = &member.slot.service;
     let Some((_, operation)) = state.holder(name) else { return false };
@@ -79,7 +79,7 @@ fn is_deferred(state: &State, service: &Service, id: MemberId, member: &Member) 
     let is_confirmed = matches!(operation.kind, OperationKind::Replace { confirm_lost: true, .. })
         && operation.todo.contains(&id);
     let needs_same_peers = match operation.step {
-        // Its answers are about the present members. One that may wait for long ends through `lost_with_data`.
+        // Its task results refer to the current members. A procedure that may wait long is ended through `lost_with_data`.
         Step::Procedure { .. } | Step::Swap(SwapStep::Stage { repairs: false }) => true,
         Step::Switching { .. } => runs,
         _ => false,
@@ -126,7 +126,7 @@ fn own_layout(service: &Service, member: &Member) -> Option<Layout> {
     Some(kind_of(service)?.layout(&member.slot.service, spec))
 }
 
-/// Some members of a family are on hosts that are not there, and every other one serves.
+/// Whether some members of a service group are on unavailable hosts, and all others are ready.
 pub fn only_hosts_miss(state: &State, root: &Name) -> bool {
     let services = crate::facts::serving_family(state, root).filter(|(_, row)| jobs::policy(row).is_none());
     let members = services.flat_map(|(name, _)| state.members.of(name));
@@ -136,9 +136,10 @@ pub fn only_hosts_miss(state: &State, root: &Name) -> bool {
     !away.is_empty() && here.iter().all(|row| row.seen().is_some_and(|seen| seen.ready))
 }
 
-/// Safety of this order: what connects to a service goes before it, so that nothing is left behind half alive.
+/// The next step of removing a service. Dependents are retired first, so that none runs without what it connects to.
 fn removed(state: &State, name: &Name, service: &Service, destroy: bool) -> Vec<Act> {
-    // Whoever was told to leave a silent host may never confirm it: the rest goes on, or that host could never be removed.
+    // Do not wait for a retiring member on an unreachable host. It may never confirm its stop, and then the host could never
+    // be removed.
     let awaited = |(_, member): (MemberId, &Member)| {
         member.is_planned() || state.hosts.get(&member.host).is_some_and(Host::is_up)
     };
@@ -187,12 +188,12 @@ fn leaves_database(state: &State, service: &Service) -> bool {
     program::is_catalog(&service.spec) && logins.iter().any(|(used, user)| user.is_some() && stays(used))
 }
 
-/// It has secrets, and nobody else is given any of them.
+/// Whether the service has secrets and no other service needs any of them.
 fn leaves_secrets(state: &State, name: &Name) -> bool {
     state.secrets.keys().any(|secret| secret_is_of(secret, name)) && !needs_secret_of(state, name)
 }
 
-/// One whose slot was given to another: it goes once all others have caught up. `traffic` retires those of a routed app.
+/// Retires a replaced member once all slots are filled and have caught up. `traffic` retires those of a routed app.
 pub fn relieved(state: &State, name: &Name, now: Timestamp) -> Option<Act> {
     state.members.of(name).find(|(_, member)| member.phase == Phase::Outgoing)?;
     state.services.get(name).filter(|service| !is_routed(service))?;
@@ -217,7 +218,7 @@ pub fn surplus_member(state: &State, name: &Name) -> Option<(u32, MemberId)> {
     surplus.map(|(slot, (member, _))| (slot, member))
 }
 
-/// Why it stays for now.
+/// The status line of a surplus member, with the reason if it cannot be removed yet.
 pub fn surplus_waits(state: &State, name: &Name, now: Timestamp) -> Option<String> {
     let (slot, member) = surplus_member(state, name)?;
     let facts = service_facts(state, name, now)?;
@@ -228,7 +229,7 @@ pub fn surplus_waits(state: &State, name: &Name, now: Timestamp) -> Option<Strin
     })
 }
 
-/// It goes, if it may. `traffic` retires those of a routed app.
+/// Retires the surplus member if its kind allows it. `traffic` retires those of a routed app.
 fn surplus(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Act> {
     let (_, member) = surplus_member(state, name).filter(|_| !is_routed(service))?;
     if !prerequisites::is_dormant(state, name) {
@@ -245,22 +246,22 @@ pub fn why_surplus(name: &Name, service: &Service) -> Option<String> {
     })
 }
 
-/// It leads: its role moves to a slot that stays, as an operation of its own.
+/// Starts a switchover to a remaining slot if the surplus member is a primary.
 fn surplus_leads(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Command> {
     let (slot, _) = surplus_member(state, name)?;
     let (facts, kind) = (service_facts(state, name, now)?, kind_of(service)?);
     if !kind.leads(&facts, slot) {
         return None;
     }
-    // With several leaders, another slot's rise takes nothing away from this one: only its own heir does.
+    // With several primaries, as in Redis Cluster, only promoting this one's own failover candidate demotes it.
     let several = facts.members.iter().filter(|m| kind.leads(&facts, m.slot)).count() > 1;
     let wanted = layout_of(name, service)?.indexes();
     let others = if several { Vec::new() } else { wanted.clone() };
-    // One that leaves, too, would gain nothing by it; and a hash slot of Redis that is on its way at that moment is nobody's then.
+    // Skip surplus candidates: promoting one gains nothing, and can leave a migrating Redis hash slot without an owner.
     let mut heirs = kind.heir(&facts, slot).into_iter().chain(others).filter(|to| wanted.contains(to));
     let heir = heirs.find(|to| kind.switchover(&facts, Some(*to)).is_ok())?;
     let kind = OperationKind::Switchover { to: Some(heir) };
-    // Otherwise an operator who cancels it would never get the service back.
+    // An immediate retry would lock the service again as soon as an operator cancels the switchover.
     if failed_lately(state, name, &kind, now) {
         return None;
     }
@@ -268,12 +269,12 @@ fn surplus_leads(state: &State, name: &Name, service: &Service, now: Timestamp) 
     Some(Command::internal(CommandKind::StartOperation { service: name.clone(), kind, seen }))
 }
 
-/// The room that is left for new members, with that gone which others have been promised a moment ago.
+/// A scratch copy of the state in which this pass's replacements are already placed, so that capacity is not counted twice.
 #[derive(Default)]
 struct Room(Option<State>);
 
 impl Room {
-    /// Takes room for a member that is about to be given up. False = there is none left, and it stays.
+    /// Reserves capacity for the replacement of a member. Returns `false` if no host has any; the member must then be kept.
     fn take(&mut self, state: &State, name: &Name, slot: u32, act: &Act, now: Timestamp) -> bool {
         let room = self.0.get_or_insert_with(|| filled(state, now).unwrap_or_else(|| state.clone()));
         let layout = room.services.get(name).and_then(|row| layout_of(name, row));
@@ -290,7 +291,7 @@ impl Room {
     }
 }
 
-/// The first member that was lost with its host and may be replaced.
+/// The next step of replacing the first member that was lost with its host and may be replaced.
 fn lost(
     state: &State,
     name: &Name,
@@ -319,7 +320,7 @@ fn may_be_last_copy(state: &State, service: &Service, member: &Member) -> bool {
         && own_layout(service, member).is_none_or(|layout| layout.has_data)
 }
 
-/// The next step of giving a member up for a new one in its slot: whom its peers have to shut out first is retired later.
+/// The next step of abandoning a member to free its slot. If its kind requires it, it is fenced off before it is retired.
 pub fn give_up(service: &Service, member: MemberId, row: &Member, why: String, lost: bool) -> Act {
     let first = policy_of(service).fences_lost_members;
     match row.shut_out {
@@ -328,8 +329,8 @@ pub fn give_up(service: &Service, member: MemberId, row: &Member, why: String, l
     }
 }
 
-/// The first member that could be beside its owner's member and is not, because that one came after it or moved; or whose
-/// service has other networks than it has. Only of what keeps nothing and nobody depends on.
+/// Retires the first sidecar whose networks are outdated, or that could run on the host of the member that it serves but
+/// does not. Sidecars have no data and no dependents, so they can be placed again at any time.
 fn astray(state: &State, name: &Name, service: &Service) -> Option<Act> {
     (policy_of(service).sidecar && policy_of(service).affinity == Affinity::Near).then_some(())?;
     let layout = layout_of(name, service)?;
@@ -361,9 +362,9 @@ fn may_replace(
     kind.may_replace(&facts, id)
 }
 
-/// Why a member whose host is down is not replaced, as far as that is not its kind's to say.
+/// Checks the conditions for replacing a member that apply to all kinds. The error says why the member is kept.
 ///
-/// Unreachable is not stopped: an exclusive member is never replaced on suspicion, however long its host is silent.
+/// An unreachable member may still be running, so an exclusive one is never replaced, however long its host is down.
 pub fn is_lost(
     state: &State,
     name: &Name,
@@ -473,7 +474,7 @@ mod tests {
         world.down((1..=3).find(|number| host_id(*number) == lost).unwrap());
         let mut outages = Outages::default();
         outages.follow(&world.state, Millis(0));
-        // It leads after ten seconds, and its clock is 20 minutes ahead.
+        // The next leader is elected after ten seconds, and its clock is 20 minutes ahead.
         let began = world.now.after(Millis::seconds(1_210));
         let corrected = outages.corrected(&world.state, (began, Millis::seconds(10))).unwrap();
         let may_return = |state: &State, seconds: u64| {

@@ -26,12 +26,12 @@ pub fn start(state: &State, now: Timestamp) -> Vec<Command> {
     commands.collect()
 }
 
-/// Members that may start now. Their kind is asked for each as if those before it were started already: it may let only one join at a
-/// time.
+/// The members that may start now. Each is checked as if the earlier ones had started, because a kind may admit only one at
+/// a time.
 fn ready(state: &State, name: &Name, now: Timestamp) -> Vec<MemberId> {
     let waits = |row: &Member| !row.started && !row.parked;
     let is_up = |row: &Member| state.hosts.get(&row.host).is_some_and(|host| host.is_up());
-    // Those that are to run until the new one in their slot serves may have been stopped meanwhile: their data may be what is needed.
+    // Restart outgoing members that were stopped, because their data may still be needed.
     let runs_on =
         |row: &Member| row.phase == Phase::Outgoing && row.rendering.is_some() && waits(row) && is_up(row);
     let incoming = state.members.of(name).filter(|(_, row)| row.phase == Phase::Incoming);
@@ -53,7 +53,7 @@ fn ready(state: &State, name: &Name, now: Timestamp) -> Vec<MemberId> {
     found.into_iter().map(|(id, _)| id).collect()
 }
 
-/// Why a member is not started.
+/// Checks whether a member may start.
 pub fn may_start(state: &State, name: &Name, member: &Member, now: Timestamp) -> Result<(), Reason> {
     is_prepared(state, name, member, now)?;
     let facts = service_facts(state, name, now).zip(state.services.get(name).and_then(kind_of));
@@ -63,7 +63,7 @@ pub fn may_start(state: &State, name: &Name, member: &Member, now: Timestamp) ->
     kind.may_start(&facts, member.slot.index)
 }
 
-/// Why it cannot be started yet, whatever its kind says.
+/// Checks the start conditions that apply to all kinds.
 fn is_prepared(state: &State, name: &Name, member: &Member, now: Timestamp) -> Result<(), Reason> {
     let Some(service) = state.services.get(name).filter(|service| service.removing.is_none()) else {
         return Err(service_being_removed());
@@ -115,7 +115,7 @@ fn is_prepared(state: &State, name: &Name, member: &Member, now: Timestamp) -> R
     in_order(state, name, service)
 }
 
-/// Children before their owner, or after it.
+/// Enforces the start order between an owner and its children.
 fn in_order(state: &State, name: &Name, service: &Service) -> Result<(), Reason> {
     if crate::facts::policy_of(service).auxiliary {
         return Ok(());

@@ -9,7 +9,7 @@ use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
 use crate::state::{Member, OperationKind, Service, State};
 
-/// One command per service with such members, whatever operation holds it: nothing is taken away.
+/// One command per service with members to unfence. It ignores operation locks, because it stops nothing.
 pub fn admit(state: &State, now: Timestamp) -> Vec<Command> {
     let commands = state.services.iter().filter_map(|(name, service)| {
         let out = state.members_of(name).into_values().filter(|(_, member)| member.shut_out.is_some());
@@ -19,7 +19,8 @@ pub fn admit(state: &State, now: Timestamp) -> Vec<Command> {
     commands.collect()
 }
 
-/// An operation replaces it, or it is lost with its host and nobody else is: then it might be needed.
+/// Whether the member stays fenced: an operation is replacing it, or it is the only lost one. If others are lost too, it may
+/// be needed.
 fn leaves(
     state: &State,
     name: &Name,

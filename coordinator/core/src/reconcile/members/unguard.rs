@@ -11,10 +11,10 @@ use crate::reconcile::operations::step::Turn;
 use crate::state::command::{Act, Command};
 use crate::state::{Member, State};
 
-/// Longer than an election: who has served nothing for so long is not waiting for one.
+/// How long a member must be out of service before its guard is skipped. Longer than an election.
 const LONG: Millis = Millis::seconds(30);
 
-/// Members that are to be started anew, and that their agents leave alone although they serve nothing. One command per service.
+/// Skips the guards that block the restart of members that serve nothing. One command per service.
 pub fn unguard(state: &State, now: Timestamp) -> Vec<Command> {
     let refused = |(_, row): &(MemberId, &Member)| row.refused().is_some() && !row.unguarded;
     let commands = state.services.keys().filter_map(|name| {
@@ -27,7 +27,7 @@ pub fn unguard(state: &State, now: Timestamp) -> Vec<Command> {
     commands.collect()
 }
 
-/// The order to start a member anew, if it has none yet; without its guard where that would protect nothing, or what is to be taken away.
+/// The acts that restart a member. Its guard is skipped if it serves nothing, or if its kind intends the outage.
 pub fn order(
     turn: &Turn<'_>,
     facts: &ServiceFacts<'_>,
@@ -52,7 +52,7 @@ mod tests {
     use crate::state::command::CommandKind;
     use crate::tests::{World, all_ready, name, spec};
 
-    /// The only member of a service does not run any more, and its agent refuses to stop it.
+    /// A service whose only member has exited, and whose agent refuses to stop it.
     fn ended() -> (World, MemberId) {
         let mut world = World::new(1);
         world.apply_spec(&spec(serde_json::json!({ "web": { "kind": "app", "image": "web:1" } })));

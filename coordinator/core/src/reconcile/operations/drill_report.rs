@@ -12,7 +12,7 @@ use crate::facts::{kind_of, service_facts};
 use crate::model::drill::{DrillProgress, DrillSpec, Fault, Target, Thresholds};
 use crate::state::{FenceTimes, Operation, State};
 
-/// Lines of the timeline.
+/// The most lines in a timeline.
 const TIMELINE_MAX: usize = 100;
 /// Characters of each line. An event can quote a container's log.
 const EVENT_LEN_MAX: usize = 300;
@@ -141,7 +141,7 @@ impl Cause<'_> {
     }
 }
 
-/// The writer's own figure, or its longest gap.
+/// The recovery time that the writer reported, or else its longest write gap.
 fn rto(summary: &Value) -> Option<u64> {
     let longest = || summary["gaps"].as_array()?.iter().filter_map(|gap| gap["ms"].as_u64()).max();
     summary["rto_ms"].as_u64().or_else(longest)

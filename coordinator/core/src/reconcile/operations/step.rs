@@ -187,7 +187,7 @@ impl<'a> Turn<'a> {
         (failure.is_some() || had_one).then(|| json!({ FAILURE_KEY: failure }))
     }
 
-    /// What an operator can do about a step that failed.
+    /// The hint for a failed step.
     fn remedy(&self) -> String {
         let id = self.id;
         let again = format!("retry with `muster op continue {id}`, or cancel with `muster op cancel {id}`");

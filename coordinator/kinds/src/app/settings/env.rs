@@ -55,7 +55,7 @@ pub fn is_boolean(value: &str) -> bool {
     ["true", "false", "yes", "no"].contains(&value.to_ascii_lowercase().as_str())
 }
 
-/// Whether a variable of this name is there to hold a secret itself (`..._FILE` names a file with it).
+/// Whether a variable's name suggests a secret value. A `..._FILE` variable holds only a path.
 pub fn holds_secret(name: &str) -> bool {
     let name = name.to_ascii_uppercase();
     ["PASSWORD", "PASSWD", "SECRET", "TOKEN", "PRIVATE_KEY", "API_KEY", "ACCESS_KEY", "SECRET_KEY"]

@@ -13,7 +13,6 @@ const CONTENT_LEN_MAX: usize = 256 * 1024;
 const DEFAULT_MODE: u32 = 0o444;
 const SECRETS_DIR: &str = "/run/secrets";
 
-/// A file of the application.
 #[derive(Debug, Clone)]
 pub struct AppFile {
     pub path: String,

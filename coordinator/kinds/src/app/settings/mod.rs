@@ -50,7 +50,7 @@ const REPLICAS_MAX: u64 = 100;
 const LIST_MAX: usize = 64;
 const DEFAULT_NETWORK: &str = "proxy";
 
-/// How its readiness is asked for.
+/// An application's readiness probe.
 #[derive(Debug, Clone)]
 pub enum AppProbe {
     Http { port: u16, path: String, origin: super::probe::Origin },
@@ -58,14 +58,13 @@ pub enum AppProbe {
     Exec { argv: Vec<String> },
 }
 
-/// A service that it connects to, as a user of it.
+/// An entry of `uses`: a service, and the user that logs in to it.
 #[derive(Debug, Clone)]
 pub struct Use {
     pub service: Name,
     pub user: Option<String>,
 }
 
-/// The settings.
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub image: String,
@@ -95,7 +94,7 @@ impl Settings {
         spec.settings.parsed(|| Self::read(spec, None).0)
     }
 
-    /// Reads and judges.
+    /// Parses and validates the settings.
     pub fn read(spec: &ServiceSpec, platform: Option<&PlatformSpec>) -> (Self, Vec<Problem>) {
         let mut fields = Fields::new(&spec.settings);
         let mut settings = Self::from_fields(&mut fields, platform);
@@ -103,7 +102,7 @@ impl Settings {
         (settings, fields.finish().into_iter().map(unsupported::explain).collect())
     }
 
-    /// Asks for every setting that there is.
+    /// Reads every setting. The JSON schema is derived from these calls.
     pub fn from_fields(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>) -> Self {
         let image = read_image(fields);
         let command = read_argv(fields, "command").unwrap_or_default();

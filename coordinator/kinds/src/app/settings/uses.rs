@@ -49,7 +49,7 @@ fn judge_use(
     networks: &[Name],
 ) {
     let Some(kind) = crate::kind(used.kind.as_str()) else { return };
-    // With no members placed a kind with users still names its endpoints. Another application is known by its name only.
+    // A kind with users has endpoints even before its members are placed. Another application has none.
     let knows = |user| !kind.endpoints(name, used, &[], &BTreeMap::new(), user).is_empty();
     if !knows(user) && (user.is_some() || knows(None)) {
         fields.problem(
@@ -58,7 +58,7 @@ fn judge_use(
             format!("add it to services.{name}.users"),
         );
     }
-    // Its connection strings would lie in a folder where the platform has a file.
+    // The directory of its connection strings would collide with the file `/muster/names`.
     if name.as_str() == "names" && knows(None) {
         let help = "give that service another name";
         fields.problem("service", "`/muster/names` is reserved by Muster", help);

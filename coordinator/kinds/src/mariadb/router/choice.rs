@@ -3,16 +3,17 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// The program that clients connect to.
+/// The proxy that clients connect to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Router {
-    /// Passes bytes on to the member that the members themselves say takes writes.
+    /// HAProxy, which forwards TCP connections to the member that reports itself as the writer.
     #[default]
     Haproxy,
-    /// Speaks the protocol; chooses the writer itself.
+    /// ProxySQL, an SQL-aware proxy that selects the writer itself. A preview: it has never been run with Muster.
     Proxysql,
-    /// The same, under a licence of its own.
+    /// MaxScale, an SQL-aware proxy under the Business Source License that selects the writer itself. A preview: it has
+    /// never been run with Muster.
     Maxscale,
 }
 
