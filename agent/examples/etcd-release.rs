@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use muster_agent::probes::action::NotDone;
+use muster_agent::probes::action::ActionError;
 use muster_agent::probes::request::etcd_release::release;
 
 #[tokio::main(flavor = "current_thread")]
@@ -13,8 +13,8 @@ async fn main() -> Result<ExitCode, serde_json::Error> {
     let (text, code) =
         match release(&serde_json::from_reader(std::io::stdin())?, Duration::from_secs(6)).await {
             Ok(lease) => (lease, 0),
-            Err(NotDone::Refused(why)) => (why, 3),
-            Err(NotDone::Failed(why)) => (why, 1),
+            Err(ActionError::Refused(why)) => (why, 3),
+            Err(ActionError::Failed(why)) => (why, 1),
         };
     println!("{text}");
     Ok(ExitCode::from(code))

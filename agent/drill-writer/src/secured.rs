@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 /// A configuration that trusts only the CAs in a PEM file.
-pub fn believing(ca: &Path) -> anyhow::Result<ClientConfig> {
+pub fn trusting(ca: &Path) -> anyhow::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_file_iter(ca).with_context(|| ca.display().to_string())? {
         roots.add(certificate?)?;
@@ -100,8 +100,8 @@ mod tests {
     fn a_file_without_a_certificate_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ca.pem");
-        assert!(believing(&path).is_err());
+        assert!(trusting(&path).is_err());
         std::fs::write(&path, "nothing").unwrap();
-        assert!(believing(&path).is_err());
+        assert!(trusting(&path).is_err());
     }
 }

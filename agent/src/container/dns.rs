@@ -11,7 +11,7 @@ pub const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 12)
 pub const POINTER: &str = "/muster/names";
 
 /// The content of the member's hosts file. `None` if it has none, or if the member itself uses port 53.
-pub fn file_of_names(member: &MemberPlan) -> Option<&str> {
+pub fn hosts_file_of(member: &MemberPlan) -> Option<&str> {
     let rendered = &member.rendered;
     let text = |path: &str| Some(member.files().find(|file| file.path == path)?.content.as_str());
     let port_is_free = rendered.ports.iter().all(|port| port.port != ADDRESS.port());

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_are_those_of_the_kernel_and_what_is_gone_needs_none() {
+    fn the_kernels_values_are_written_and_a_missing_cgroup_needs_no_thaw() {
         let dir = tempfile::tempdir().unwrap();
         for (name, on, off) in [(STATE, "FROZEN", "THAWED"), (FREEZE, "1", "0")] {
             let switch = dir.path().join(name);

@@ -26,7 +26,7 @@ const SETTLED: Millis = Millis::seconds(20);
 
 /// The current and the previous image of a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Slotted {
+struct SlotImages {
     now: String,
     before: Option<String>,
 }
@@ -35,7 +35,7 @@ struct Slotted {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageIndex {
     format: u32,
-    slots: BTreeMap<String, Slotted>,
+    slots: BTreeMap<String, SlotImages>,
     /// When each name was last needed.
     known: BTreeMap<String, Timestamp>,
     /// By name: when an operator last pushed or built it.
@@ -111,7 +111,7 @@ impl ImageIndex {
         let text = state_dir::read_text(&Self::path(state)).unwrap_or_default();
         let read: Option<Self> = serde_json::from_str(&text).ok();
         let fresh = || Self { format: FORMAT, ..Self::default() };
-        read.filter(|book| book.format == FORMAT).unwrap_or_else(fresh)
+        read.filter(|index| index.format == FORMAT).unwrap_or_else(fresh)
     }
 
     /// Saves the index.
@@ -145,7 +145,7 @@ impl ImageIndex {
         self.slots.retain(|slot, _| wanted.contains_key(slot));
         for (slot, image) in wanted {
             let entry = self.slots.entry(slot);
-            let slotted = entry.or_insert_with(|| Slotted { now: image.clone(), before: None });
+            let slotted = entry.or_insert_with(|| SlotImages { now: image.clone(), before: None });
             if slotted.now != image {
                 slotted.before = Some(std::mem::replace(&mut slotted.now, image));
             }

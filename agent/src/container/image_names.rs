@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_a_spec_may_write_is_found_among_what_the_engine_lists() {
+    fn references_are_normalized_as_docker_lists_them() {
         for (written, there) in [
             ("app:2", "app:2"),
             ("nginx", "nginx:latest"),

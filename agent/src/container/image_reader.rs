@@ -31,7 +31,7 @@ impl<'a> ImageReader<'a> {
             mounts: Vec::new(),
             tmpfs: BTreeMap::new(),
             addresses: Vec::new(),
-            asks_agent: false,
+            uses_agent_dns: false,
             ports: Vec::new(),
             deviations: Deviations::default(),
             ..of.clone()

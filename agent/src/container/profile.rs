@@ -7,7 +7,7 @@ pub use muster_model::image::LABEL_IMAGE;
 use muster_model::image::pin::PlannedImage;
 use muster_model::plan::{HostPlan, MemberPlan, hash_of};
 
-use crate::container::dns::file_of_names;
+use crate::container::dns::hosts_file_of;
 use crate::container::runtime::{Bind, Deviations, LABEL_PLATFORM, NewContainer};
 use crate::container::status::{ContainerPhase, ContainerStatus, Setup, container_name};
 
@@ -30,7 +30,7 @@ pub const LABEL_TASK: &str = "muster.task";
 pub const DEFAULT_TMPFS: [&str; 2] = ["/tmp", "/run"];
 /// Default size of `/tmp` and `/run`.
 const TMPFS_BYTES: u64 = 64 << 20;
-/// Size of the tmpfs that replaces a volume in [`set_apart`].
+/// Size of the tmpfs that replaces a volume in [`replace_volumes_with_tmpfs`].
 const APART_BYTES: u64 = 256 << 20;
 
 /// Maximum length of a container's hostname, in bytes.
@@ -98,7 +98,7 @@ pub fn container(plan: &HostPlan, member: &MemberPlan, places: &Places, first: b
         cpu_shares: rendered.system_id.as_ref().map(|_| ENGINE_CPU_SHARES),
         capabilities: rendered.capabilities.clone(),
         addresses: member.addresses.iter().map(|a| (a.network.clone(), a.address)).collect(),
-        asks_agent: file_of_names(member).is_some(),
+        uses_agent_dns: hosts_file_of(member).is_some(),
         ports: rendered.ports.iter().filter_map(published).collect(),
         stop: rendered.stop.clone(),
         deviations: Deviations::default(),
@@ -143,7 +143,7 @@ pub fn one_shot(
     made.name = format!("{}-task", made.name);
     made.command = command.to_vec();
     made.addresses.clear();
-    made.asks_agent = false;
+    made.uses_agent_dns = false;
     made.ports.clear();
     if let Some(image) = image {
         let pinned = member.images.iter().rfind(|planned| planned.image == image);
@@ -153,7 +153,7 @@ pub fn one_shot(
 }
 
 /// Replaces the member's volumes with tmpfs mounts, so that the container's writes are discarded.
-pub fn set_apart(made: &mut NewContainer, member: &MemberPlan) {
+pub fn replace_volumes_with_tmpfs(made: &mut NewContainer, member: &MemberPlan) {
     for volume in &member.rendered.volumes {
         made.mounts.retain(|mount| mount.target != volume.path);
         made.tmpfs.insert(volume.path.clone(), APART_BYTES);
@@ -198,7 +198,7 @@ mod tests {
     use crate::fixtures;
 
     #[test]
-    fn a_volume_at_tmp_is_no_memory() {
+    fn a_volume_at_tmp_replaces_the_tmpfs() {
         let mut member = fixtures::member(1);
         member.rendered.volumes =
             vec![VolumeSpec { name: fixtures::name("data"), path: "/tmp".to_owned(), may_be_empty: true }];

@@ -50,13 +50,13 @@ pub struct JoinOptions {
 ///
 /// # Errors
 /// The host has already joined, the token is invalid, or no coordinator accepts the request.
-pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
+pub async fn join(state: &Path, options: JoinOptions) -> anyhow::Result<Record> {
     let held = StateDir::open(state).context(
         "cannot open the state directory; if the agent is running, run `systemctl stop muster-agent` first",
     )?;
     let state = held.path();
     let dir = IdentityDir::new(state);
-    if dir.exists() && !wish.adopt {
+    if dir.exists() && !options.adopt {
         let record = dir.record()?;
         bail!(
             "this host has already joined as `{}` in platform {}; use --adopt to move it to a rebuilt \
@@ -75,8 +75,8 @@ pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
             plan.host
         );
     }
-    let token = wish.token.parse::<JoinToken>()?.expect(TokenKind::Host)?;
-    let name = match &wish.name {
+    let token = options.token.parse::<JoinToken>()?.expect(TokenKind::Host)?;
+    let name = match &options.name {
         Some(name) => Name::new(name)?,
         None if dir.exists() => dir.record()?.name,
         None => host_name()?,
@@ -93,15 +93,15 @@ pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
         token: token.reveal().expose().clone(),
         csr_pem: key.csr(&name)?,
         name: name.to_string(),
-        advertise: match wish.advertise {
+        advertise: match options.advertise {
             Some(address) => address,
-            None => own_address(&wish.coordinators)?,
+            None => own_address(&options.coordinators)?,
         },
-        zone: wish.zone.unwrap_or_default(),
-        labels: wish.labels.into_iter().collect(),
+        zone: options.zone.unwrap_or_default(),
+        labels: options.labels.into_iter().collect(),
         mesh_key: mesh_key(state)?,
     };
-    let reply = ask(&wish.coordinators, &token, request).await?;
+    let reply = ask(&options.coordinators, &token, request).await?;
     let host = HostId::new(reply.id.clone())?;
     ensure!(
         host.as_str() == key.digest().short(),
@@ -118,12 +118,12 @@ pub async fn join(state: &Path, wish: JoinOptions) -> anyhow::Result<Record> {
         host,
         name,
         coordinators: coordinators.collect(),
-        adopted: wish.adopt,
+        adopted: options.adopt,
     };
     // Member ids start over in each platform. A new member would find foreign data under its id and never start.
     if !dir.exists() {
         let now = Timestamp(SystemClock::shared().now_ms());
-        let moved = Volumes::open(state)?.put_all_aside(now).map_err(anyhow::Error::msg);
+        let moved = Volumes::open(state)?.move_all_to_quarantine(now).map_err(anyhow::Error::msg);
         moved.context("cannot quarantine the data of a previous platform")?;
     }
     dir.create(&key, &record, &reply.certificate_pem, &reply.ca_pem)?;
@@ -142,7 +142,7 @@ async fn ask(coordinators: &[String], token: &JoinToken, request: JoinRequest) -
         left = left.saturating_sub(1);
         let channel = dial::channel(Endpoints::new(order.iter().cloned()), Arc::clone(&tls));
         match ask_first(channel, request.clone()).await {
-            Err(status) if left > 0 && is_cut_off(&status) => order.rotate_left(1),
+            Err(status) if left > 0 && is_partitioned(&status) => order.rotate_left(1),
             answer => return answer.map_err(readable),
         }
     }
@@ -155,7 +155,7 @@ async fn ask_first(channel: Channel, request: JoinRequest) -> Result<JoinReply, 
 }
 
 /// Whether a coordinator was reached but could not serve the request. The dialer itself skips unreachable ones.
-fn is_cut_off(status: &Status) -> bool {
+fn is_partitioned(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) && dial::unreachable(status).is_none()
 }
 
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_coordinator_that_is_cut_off_from_the_others_is_not_the_last_one_asked() {
+    async fn a_join_continues_after_a_partitioned_coordinator() {
         let (tasks, shop) = (TaskGroup::new(), Name::new("shop").unwrap());
         let ca = Ca::create(&shop, SystemClock::shared().now_ms()).unwrap();
         let (alone, well) = (start(&tasks, &ca, false).await, start(&tasks, &ca, true).await);
@@ -275,12 +275,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_joins_beside_the_plan_of_another_host() {
+    async fn a_leftover_plan_prevents_a_join() {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("agent");
         drop(StateDir::open(&state).unwrap());
         Store::new(&state).save_plan(&crate::fixtures::plan(9, Vec::new())).unwrap();
-        let wish = JoinOptions {
+        let options = JoinOptions {
             coordinators: Vec::new(),
             token: String::new(),
             name: None,
@@ -289,12 +289,12 @@ mod tests {
             labels: BTreeMap::new(),
             adopt: false,
         };
-        let refused = join(&state, wish).await.unwrap_err().to_string();
+        let refused = join(&state, options).await.unwrap_err().to_string();
         assert!(refused.contains("`muster-agent uninstall --yes`"), "{refused}");
     }
 
     #[test]
-    fn nobody_else_reaches_a_host_at_its_loopback() {
+    fn a_loopback_address_is_not_advertised() {
         let error = own_address(&["127.0.0.1:7400".to_owned()]).unwrap_err();
         assert!(error.to_string().contains("--advertise ADDRESS"), "{error}");
     }

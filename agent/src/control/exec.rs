@@ -24,7 +24,7 @@ const PROGRAMS_MAX: usize = 8;
 /// Messages that wait for a slow reader.
 const QUEUE: usize = 16;
 /// Maximum run time, so that a forgotten terminal is closed.
-const LIFE: Duration = Duration::from_secs(12 * 3600);
+const RUN_TIME_MAX: Duration = Duration::from_secs(12 * 3600);
 
 /// Runs the commands that operators request through the coordinator.
 pub struct ExecSessions {
@@ -47,12 +47,12 @@ impl ExecSessions {
         let (places, stop) = (Arc::clone(&self.places), self.group.token());
         self.group.spawn("program", OnError::Log, async move {
             let place = places.try_acquire_owned().ok();
-            attend(&shared, &link, request, place.is_some(), &stop).await
+            serve(&shared, &link, request, place.is_some(), &stop).await
         });
     }
 }
 
-async fn attend(
+async fn serve(
     shared: &Shared,
     link: &Link,
     request: ProgramRequest,
@@ -68,10 +68,11 @@ async fn attend(
     let Some(called) = stop.run_until_cancelled(call).await else { return Ok(()) };
     let mut inbound = called?.into_inner();
     let ended = match (free, &request.kept) {
-        (true, None) => run(shared, &request, words(&mut inbound).boxed(), &out, stop).await,
+        (true, None) => run(shared, &request, client_input(&mut inbound).boxed(), &out, stop).await,
         (true, Some(read)) => {
             let sent = super::kept_files::send(shared, MemberId(request.member), read.clone(), &out);
-            let sent = tokio::time::timeout(LIFE, stop.run_until_cancelled(sent)).await.ok().flatten();
+            let sent =
+                tokio::time::timeout(RUN_TIME_MAX, stop.run_until_cancelled(sent)).await.ok().flatten();
             sent.unwrap_or_else(|| Err("the transfer was interrupted".to_owned())).map(|()| 0)
         }
         (false, _) => Err(format!("too many exec sessions on this host (the limit is {PROGRAMS_MAX})")),
@@ -91,12 +92,14 @@ async fn attend(
 }
 
 /// The client's input, until it disconnects.
-fn words(inbound: &mut tonic::Streaming<ProgramInput>) -> impl futures::Stream<Item = Input> + Send + '_ {
+fn client_input(
+    inbound: &mut tonic::Streaming<ProgramInput>,
+) -> impl futures::Stream<Item = Input> + Send + '_ {
     futures::stream::unfold(inbound, |inbound| async move {
-        let word = inbound.message().await.ok()??;
-        Some((word, inbound))
+        let frame = inbound.message().await.ok()??;
+        Some((frame, inbound))
     })
-    .map(|word| match word {
+    .map(|frame| match frame {
         ProgramInput { terminal: Some(size), .. } => Input::Size(size_of(size)),
         ProgramInput { end: true, .. } => Input::End,
         ProgramInput { data, .. } => Input::Data(data),
@@ -125,7 +128,7 @@ async fn run(
     let (to, mut from) = mpsc::channel(QUEUE);
     let over = async {
         tokio::select! {
-            _ = tokio::time::timeout(LIFE, stop.cancelled()) => {}
+            _ = tokio::time::timeout(RUN_TIME_MAX, stop.cancelled()) => {}
             () = out.closed() => {}
         }
     };
@@ -147,13 +150,13 @@ async fn run(
         }
     };
     let begun = Instant::now();
-    let (ended, ()) = tokio::join!(shared.runtime.converse(&container, &program, input, to), pass_on);
+    let (ended, ()) = tokio::join!(shared.runtime.exec_interactive(&container, &program, input, to), pass_on);
     if request.main && ended.is_err() {
         // The leader that would remove the container may have failed, and the command may ignore SIGHUP.
         shared.runtime.signal(&container, "SIGTERM").await.ok();
     }
-    if begun.elapsed() >= LIFE {
-        return Err(format!("terminated at the time limit of {} hours", LIFE.as_secs() / 3600));
+    if begun.elapsed() >= RUN_TIME_MAX {
+        return Err(format!("terminated at the time limit of {} hours", RUN_TIME_MAX.as_secs() / 3600));
     }
     ended.map_err(|error| error.to_string())
 }
@@ -173,7 +176,7 @@ mod tests {
 
     /// If the future were only dropped, the process would keep running with its locks.
     #[tokio::test]
-    async fn a_program_hears_that_its_operator_is_gone_when_the_session_ends() {
+    async fn a_command_is_disconnected_when_the_session_ends() {
         let dir = tempfile::tempdir().unwrap();
         let shared = fixtures::agent(dir.path());
         let request = ProgramRequest { member: 1, argv: vec!["psql".to_owned()], ..Default::default() };

@@ -100,7 +100,7 @@ async fn take_plan(shared: &Shared, link: &Link, update: PlanUpdate) -> Option<(
     match shared.accept(plan, secrets).await {
         Ok(Accepted::Newer) => {
             tracing::info!(%generation, "plan accepted");
-            shared.images.bell.notify_one();
+            shared.images.manager_wake.notify_one();
             shared.images.supply_wake.notify_one();
             if let Err(error) = link.adoption_done() {
                 tracing::warn!(%error, "cannot record the adoption");

@@ -160,7 +160,7 @@ mod tests {
 
     /// Otherwise the next session would be delayed, and the host would count as down.
     #[tokio::test]
-    async fn whoever_follows_a_silent_member_ends_with_the_session() {
+    async fn an_idle_log_stream_ends_with_the_session() {
         let dir = tempfile::tempdir().unwrap();
         let (group, (out, mut heard)) = (TaskGroup::new(), mpsc::channel(4));
         let mut readers = Readers::new(fixtures::agent(dir.path()), group.clone(), out);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_leader_gets_all_that_the_host_knows_in_pieces() {
+    async fn the_bundle_is_sent_in_chunks() {
         let dir = tempfile::tempdir().unwrap();
         let (out, mut heard) = mpsc::channel(4);
         let _joined = fixtures::link(dir.path());

@@ -17,7 +17,7 @@ use crate::shared::handshake::hello;
 use crate::state::identity_dir::{Coordinator, Link};
 
 /// Interval of the expiry check. It polls because the wall clock can be set during a sleep.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_secs(1);
 /// Maximum delay of the renewal after a CA rotation.
 const STAGGER: Duration = Duration::from_secs(3);
 /// Delays between renewal attempts.
@@ -44,7 +44,7 @@ async fn keep_valid(link: &Link, clock: &SharedClock) {
         }
         if !due && !rotated {
             backoff.reset();
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL).await;
             continue;
         }
         match renew(link).await {

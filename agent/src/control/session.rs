@@ -36,7 +36,7 @@ use crate::shared::handshake::hello;
 use crate::state::identity_dir::Link;
 
 /// The heartbeat interval, unless the coordinator sets another.
-const BEAT: Duration = Duration::from_millis(500);
+const HEARTBEAT: Duration = Duration::from_millis(500);
 /// Changes within this time share one report.
 const COALESCE: Duration = Duration::from_millis(100);
 /// The same while a host is down: a failover may be waiting for the report.
@@ -54,7 +54,7 @@ const UNANSWERED: Duration = Duration::from_secs(3);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 /// The retry delay once every attempt has been denied for `REFUSED_FOR`, which means that the host was removed or revoked. A
 /// shorter series can come from a coordinator that does not know the host yet.
-const UNWANTED: Duration = Duration::from_secs(60);
+const RETRY_WHEN_DENIED: Duration = Duration::from_secs(60);
 const REFUSED_FOR: Duration = Duration::from_secs(600);
 
 /// A session of this age shows that this machine is not a duplicate. A clone can hold one briefly, until a new leader has
@@ -62,7 +62,7 @@ const REFUSED_FOR: Duration = Duration::from_secs(600);
 const UNDISPUTED: Duration = Duration::from_secs(10);
 
 /// Maximum number of distinct errors logged between two sessions.
-const SAID_MAX: usize = 16;
+const LOGGED_MAX: usize = 16;
 
 /// Maximum number of addresses read from one list of an acknowledgement.
 const DOWN_ADDRESSES_MAX: usize = 1_000;
@@ -76,7 +76,7 @@ enum End {
     /// No session could be established.
     Failed(String),
     /// The coordinator denied this host access.
-    Unwanted(String),
+    Denied(String),
 }
 
 /// Runs sessions until the group is cancelled.
@@ -90,7 +90,7 @@ pub async fn run(shared: Arc<Shared>, link: Arc<Link>, group: TaskGroup) -> Resu
 }
 
 async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, over: &CancellationToken) {
-    let (mut backoff, mut said) = (RETRY, BTreeSet::new());
+    let (mut backoff, mut logged) = (RETRY, BTreeSet::new());
     let mut refused: Option<Instant> = None;
     loop {
         over.run_until_cancelled(shared.until_silent(false)).await;
@@ -99,7 +99,7 @@ async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, over: &
         // Also at shutdown: this terminates the operators' exec sessions.
         local.drain(Duration::from_secs(1)).await.ok();
         let Some(end) = end else { return };
-        refused = matches!(end, End::Unwanted(_)).then(|| refused.unwrap_or_else(Instant::now));
+        refused = matches!(end, End::Denied(_)).then(|| refused.unwrap_or_else(Instant::now));
         let mut redirect = None;
         match end {
             End::NotLeader(leader) if !leader.is_empty() => {
@@ -111,11 +111,11 @@ async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, over: &
             End::Broke(why) => {
                 tracing::info!(why, "session ended");
                 backoff.reset();
-                said.clear();
+                logged.clear();
             }
-            End::Failed(why) | End::Unwanted(why) => {
+            End::Failed(why) | End::Denied(why) => {
                 // Each error is logged once. This line tells the operator if the host must join again.
-                if said.len() < SAID_MAX && said.insert(why.clone()) {
+                if logged.len() < LOGGED_MAX && logged.insert(why.clone()) {
                     tracing::warn!(why, "cannot connect to the leader; retrying");
                 }
                 try_next(link);
@@ -130,9 +130,9 @@ async fn sessions(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, over: &
         if silent.just_lost_any(&link.endpoints) {
             backoff.reset();
         }
-        let unwanted = refused.is_some_and(|since| since.elapsed() >= REFUSED_FOR);
+        let is_denied = refused.is_some_and(|since| since.elapsed() >= REFUSED_FOR);
         let delay = backoff.next_delay();
-        let pause = jittered(if unwanted { UNWANTED } else { delay });
+        let pause = jittered(if is_denied { RETRY_WHEN_DENIED } else { delay });
         over.run_until_cancelled(tokio::time::sleep(pause)).await;
     }
 }
@@ -166,12 +166,12 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, local: &
     };
     tracing::info!("connected to the leader");
     let (log_out, log_in) = mpsc::channel(4);
-    let speaker = Speaker { shared: Arc::clone(shared), link: Arc::clone(link), out, logs: log_in, beat };
+    let sending = Outbound { shared: Arc::clone(shared), link: Arc::clone(link), out, logs: log_in, beat };
     let ended = local.token();
     let until = ended.clone();
     // Without cancellation, the sender would end only at its next heartbeat and delay the next session.
     local.spawn("beats", OnError::Shutdown, async move {
-        until.run_until_cancelled(speaker.run()).await.unwrap_or(Ok(()))
+        until.run_until_cancelled(sending.run()).await.unwrap_or(Ok(()))
     });
     let queries = Queries {
         shared: Arc::clone(shared),
@@ -188,13 +188,13 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, local: &
     let coordinator = link.endpoints.list().first().cloned().unwrap_or_default();
     loop {
         let until = (heard + SILENCE).min(answered + UNANSWERED);
-        let word = tokio::select! {
-            word = tokio::time::timeout_at(until, inbound.message()) => word,
+        let received = tokio::select! {
+            received = tokio::time::timeout_at(until, inbound.message()) => received,
             () = until_lost(shared, &coordinator, heard) => return End::Broke("the leader's host is unreachable".to_owned()),
             () = ended.cancelled() => return End::Broke("the outgoing stream is closed".to_owned()),
             () = shared.until_silent(true) => return End::Broke("a drill suspended this host's heartbeats".to_owned()),
         };
-        let message = match word {
+        let message = match received {
             Ok(Ok(Some(message))) => message,
             Ok(Ok(None)) => return End::Broke("the coordinator closed the session".to_owned()),
             Ok(Err(status)) => return End::Broke(status.message().to_owned()),
@@ -210,14 +210,14 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, local: &
                     shared.acknowledged();
                 }
                 if began.elapsed() >= UNDISPUTED {
-                    shared.turn_away(false);
+                    shared.set_duplicate(false);
                 }
-                shared.images.leader_says(ack.quiet);
-                shared.images.leader_needs(ack.images);
-                link.ca_says(&ack.ca);
+                shared.images.set_quiet(ack.quiet);
+                shared.images.set_needed(ack.images);
+                link.set_leader_ca(&ack.ca);
                 let fenced =
                     ack.fenced.iter().take(DOWN_ADDRESSES_MAX).filter_map(|address| address.parse().ok());
-                shared.tell_down(ack.down.iter().filter_map(down_host).collect(), fenced.collect());
+                shared.set_down_hosts(ack.down.iter().filter_map(down_host).collect(), fenced.collect());
                 inbox.put(|pending| pending.coordinators = Some(ack.coordinators));
             }
             Some(to_agent::Message::Plan(update)) => inbox.put(|pending| pending.plan = Some(update)),
@@ -252,7 +252,7 @@ type Opened = (Streaming<ToAgent>, mpsc::Sender<FromAgent>, Duration);
 async fn open(shared: &Shared, link: &Link) -> Result<Opened, End> {
     let failed = |status: tonic::Status| match dial::unreachable(&status) {
         Some(unreachable) => End::Failed(unreachable.to_string()),
-        None if status.code() == Code::PermissionDenied => End::Unwanted(status.message().to_owned()),
+        None if status.code() == Code::PermissionDenied => End::Denied(status.message().to_owned()),
         None => End::Failed(status.message().to_owned()),
     };
     let tls = link.tls.client_config().map_err(|error| End::Failed(error.to_string()))?;
@@ -263,18 +263,18 @@ async fn open(shared: &Shared, link: &Link) -> Result<Opened, End> {
         .max_decoding_message_size(rpc::MESSAGE_MAX)
         .max_encoding_message_size(rpc::MESSAGE_MAX);
     let (out, outbound) = mpsc::channel(4);
-    out.try_send(said(from_agent::Message::Hello(introduction(shared, link)))).ok();
+    out.try_send(envelope(from_agent::Message::Hello(agent_hello(shared, link)))).ok();
     let call = client.session(ReceiverStream::new(outbound));
     let answer = rpc::within(rpc::CALL, call).await;
     if answer.as_ref().is_err_and(|status| status.code() == Code::AlreadyExists) {
-        shared.turn_away(true);
+        shared.set_duplicate(true);
     }
     let mut inbound = answer.map_err(failed)?.into_inner();
     let first = rpc::within(rpc::CALL, inbound.message()).await.map_err(failed)?;
     match first.and_then(|message| message.message) {
         Some(to_agent::Message::Welcome(welcome)) => {
             let asked = Duration::from_millis(u64::from(welcome.beat_every_ms));
-            let beat = if asked.is_zero() { BEAT } else { asked.clamp(BEAT / 10, BEAT * 4) };
+            let beat = if asked.is_zero() { HEARTBEAT } else { asked.clamp(HEARTBEAT / 10, HEARTBEAT * 4) };
             Ok((inbound, out, beat))
         }
         Some(to_agent::Message::NotLeader(hint)) => Err(End::NotLeader(hint.leader)),
@@ -282,7 +282,7 @@ async fn open(shared: &Shared, link: &Link) -> Result<Opened, End> {
     }
 }
 
-fn introduction(shared: &Shared, link: &Link) -> AgentHello {
+fn agent_hello(shared: &Shared, link: &Link) -> AgentHello {
     let generation = shared.generation();
     let features = shared.state().facts.features.clone();
     AgentHello {
@@ -296,23 +296,23 @@ fn introduction(shared: &Shared, link: &Link) -> AgentHello {
     }
 }
 
-const fn said(message: from_agent::Message) -> FromAgent {
+const fn envelope(message: from_agent::Message) -> FromAgent {
     FromAgent { message: Some(message) }
 }
 
 /// Parses a down host. An invalid entry is skipped, so no connection to that host is reset.
-fn down_host(said: &muster_proto::agents::DownHost) -> Option<DownHost> {
-    let addresses = said.addresses.iter().take(DOWN_ADDRESSES_MAX).map(|address| address.parse());
+fn down_host(entry: &muster_proto::agents::DownHost) -> Option<DownHost> {
+    let addresses = entry.addresses.iter().take(DOWN_ADDRESSES_MAX).map(|address| address.parse());
     Some(DownHost {
-        host: HostId::new(said.host.as_str()).ok()?,
-        name: Name::new(said.name.as_str()).ok()?,
+        host: HostId::new(entry.host.as_str()).ok()?,
+        name: Name::new(entry.name.as_str()).ok()?,
         addresses: addresses.collect::<Result<_, _>>().ok()?,
-        impaired: said.impaired,
+        impaired: entry.impaired,
     })
 }
 
 /// The sending half of a session. Heartbeats have priority over reports, and reports over logs.
-struct Speaker {
+struct Outbound {
     shared: Arc<Shared>,
     link: Arc<Link>,
     out: mpsc::Sender<FromAgent>,
@@ -320,7 +320,7 @@ struct Speaker {
     beat: Duration,
 }
 
-impl Speaker {
+impl Outbound {
     async fn run(mut self) -> Result<(), String> {
         let mut beats = tokio::time::interval(self.beat);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -371,7 +371,7 @@ impl Speaker {
                 Some(chunk) = self.logs.recv() => Some(from_agent::Message::Log(chunk)),
             };
             if let Some(message) = message {
-                self.out.send(said(message)).await.map_err(|_| "the stream is closed".to_owned())?;
+                self.out.send(envelope(message)).await.map_err(|_| "the stream is closed".to_owned())?;
             }
         }
     }

@@ -39,9 +39,14 @@ impl Activity {
         });
         let members: BTreeSet<MemberId> =
             planned.iter().map(|it| it.member).chain(outdated.map(|it| it.member)).collect();
-        let is_changing =
-            state.host.busy.iter().copied().chain(state.unsure()).any(|member| members.contains(&member));
-        (state.looked.is_some() && !is_changing).then(|| Self {
+        let is_changing = state
+            .host
+            .busy
+            .iter()
+            .copied()
+            .chain(state.stale_members())
+            .any(|member| members.contains(&member));
+        (state.listed_at_turn.is_some() && !is_changing).then(|| Self {
             running: state
                 .seen
                 .iter()

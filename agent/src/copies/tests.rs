@@ -199,7 +199,7 @@ async fn a_last_pass_does_not_wait_for_an_abandoned_one() {
     }
     fs::write(hosts.path("log"), "third").unwrap();
     hosts.seal(2).await.unwrap();
-    // The receiver waits on a connection whose sender has gone without a word.
+    // The receiver waits on a connection whose sender has disappeared.
     let (mut silent, start_over) = (
         protocol::connect(hosts.to).await.unwrap(),
         Request::Transfer { sequence: None, bytes: 0, files: 0 },

@@ -11,11 +11,11 @@ use muster_model::observed::Condition;
 use muster_model::time::{Millis, Timestamp};
 
 /// A host counts as unreachable after this long without a ping reply.
-const DARK_AFTER: Millis = Millis(1_000);
+const UNREACHABLE_AFTER: Millis = Millis(1_000);
 /// A longer gap between two rounds of pings means that this agent was suspended or busy, and read no replies either.
-const PAUSE: Millis = Millis(500);
+const GAP_MAX: Millis = Millis(500);
 /// How long the leader's last list stays valid.
-const COUNTS_FOR: Millis = Millis::seconds(60);
+const LIST_VALID_FOR: Millis = Millis::seconds(60);
 
 /// A host that the leader reports as down.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,63 +31,64 @@ pub struct DownHost {
 /// Combines the leader's list of down hosts with this host's ping results.
 #[derive(Debug, Default)]
 pub struct Tracker {
-    told: Vec<DownHost>,
-    told_at: Timestamp,
+    reported: Vec<DownHost>,
+    reported_at: Timestamp,
     fenced: BTreeSet<Ipv4Addr>,
     /// Since when each host has been pinged without a gap.
-    asked: BTreeMap<HostId, Timestamp>,
-    asked_last: Timestamp,
-    answered: BTreeMap<HostId, Timestamp>,
+    pinged_since: BTreeMap<HostId, Timestamp>,
+    last_round: Timestamp,
+    last_reply: BTreeMap<HostId, Timestamp>,
 }
 
 impl Tracker {
     /// Replaces the leader's list of down hosts.
-    pub fn tell(&mut self, told: Vec<DownHost>, now: Timestamp) {
-        self.told = told;
-        self.told_at = now;
+    pub fn set_down(&mut self, reported: Vec<DownHost>, now: Timestamp) {
+        self.reported = reported;
+        self.reported_at = now;
     }
 
-    /// Records the addresses that the leader fences although they may respond. They expire like the list of [`Self::tell`].
+    /// Records the addresses that the leader fences although they may respond. They expire like the list of [`Self::set_down`].
     pub fn fence(&mut self, addresses: BTreeSet<Ipv4Addr>) {
         self.fenced = addresses;
     }
 
     /// Records which hosts are being pinged. Call it before each evaluation: after a gap, hosts that were already
     /// unreachable remain so, and the timeout of all others restarts.
-    pub fn asking(&mut self, hosts: &BTreeSet<HostId>, now: Timestamp) {
-        let last = std::mem::replace(&mut self.asked_last, now);
-        if now.since(last) > PAUSE {
-            let dark: BTreeSet<HostId> =
-                self.asked.keys().filter(|host| self.dark(host, last)).cloned().collect();
-            self.asked.retain(|host, _| dark.contains(host));
+    pub fn pinging(&mut self, hosts: &BTreeSet<HostId>, now: Timestamp) {
+        let last = std::mem::replace(&mut self.last_round, now);
+        if now.since(last) > GAP_MAX {
+            let unreachable: BTreeSet<HostId> =
+                self.pinged_since.keys().filter(|host| self.unreachable(host, last)).cloned().collect();
+            self.pinged_since.retain(|host, _| unreachable.contains(host));
         }
-        self.asked.retain(|host, _| hosts.contains(host));
-        self.answered.retain(|host, _| hosts.contains(host));
+        self.pinged_since.retain(|host, _| hosts.contains(host));
+        self.last_reply.retain(|host, _| hosts.contains(host));
         for host in hosts {
-            self.asked.entry(host.clone()).or_insert(now);
+            self.pinged_since.entry(host.clone()).or_insert(now);
         }
     }
 
     /// Restarts all timeouts after a local failure to ping, during which missing replies prove nothing.
-    pub fn asked_nobody(&mut self) {
-        self.asked.clear();
+    pub fn ping_failed(&mut self) {
+        self.pinged_since.clear();
     }
 
     /// Records a ping reply.
     pub fn answer(&mut self, host: &HostId, now: Timestamp) {
-        self.answered.insert(host.clone(), now);
+        self.last_reply.insert(host.clone(), now);
     }
 
     /// Whether the host has been pinged for `UNREACHABLE_AFTER` without a reply.
-    fn dark(&self, host: &HostId, now: Timestamp) -> bool {
-        let Some(asked) = self.asked.get(host) else { return false };
-        let heard = self.answered.get(host).map_or(*asked, |answered| *answered.max(asked));
-        now.since(heard) >= DARK_AFTER
+    fn unreachable(&self, host: &HostId, now: Timestamp) -> bool {
+        let Some(pinged_since) = self.pinged_since.get(host) else { return false };
+        let heard =
+            self.last_reply.get(host).map_or(*pinged_since, |last_reply| *last_reply.max(pinged_since));
+        now.since(heard) >= UNREACHABLE_AFTER
     }
 
     fn down(&self, now: Timestamp) -> impl Iterator<Item = &DownHost> {
-        let counts = now.since(self.told_at) < COUNTS_FOR;
-        self.told.iter().filter(move |_| counts)
+        let counts = now.since(self.reported_at) < LIST_VALID_FOR;
+        self.reported.iter().filter(move |_| counts)
     }
 
     /// Whether the leader says that any other host is down.
@@ -99,9 +100,9 @@ impl Tracker {
     /// Addresses to which connections are refused now.
     #[must_use]
     pub fn reset(&self, now: Timestamp) -> BTreeSet<Ipv4Addr> {
-        let dark = self.down(now).filter(|down| self.dark(&down.host, now));
-        let fenced = self.fenced.iter().filter(|_| now.since(self.told_at) < COUNTS_FOR);
-        dark.flat_map(|down| &down.addresses).chain(fenced).copied().collect()
+        let unreachable = self.down(now).filter(|down| self.unreachable(&down.host, now));
+        let fenced = self.fenced.iter().filter(|_| now.since(self.reported_at) < LIST_VALID_FOR);
+        unreachable.flat_map(|down| &down.addresses).chain(fenced).copied().collect()
     }
 
     /// Conditions that say whether each down host still responds to ping. Impaired hosts are omitted.
@@ -109,12 +110,12 @@ impl Tracker {
     pub fn conditions(&self, now: Timestamp) -> Vec<Condition> {
         let condition = |down: &DownHost| {
             let name = &down.name;
-            let dark = self.dark(&down.host, now);
-            if !dark && !self.answered.contains_key(&down.host) {
+            let unreachable = self.unreachable(&down.host, now);
+            if !unreachable && !self.last_reply.contains_key(&down.host) {
                 // Reachability is unknown: pinging has just started, or is not possible.
                 return None;
             }
-            let (code, text) = if dark {
+            let (code, text) = if unreachable {
                 (
                     "host-dark",
                     format!(
@@ -158,17 +159,17 @@ mod tests {
     /// A tracker that pings hosts 1 and 2 from time 0.
     fn tracker() -> Tracker {
         let mut tracker = Tracker::default();
-        tracker.asking(&[host(1), host(2)].into(), Timestamp(0));
+        tracker.pinging(&[host(1), host(2)].into(), Timestamp(0));
         tracker
     }
 
     #[test]
-    fn a_host_is_reset_when_it_is_down_and_dark_and_not_before_both() {
+    fn a_host_is_reset_only_when_both_down_and_unreachable() {
         let mut tracker = tracker();
         tracker.answer(&host(1), Timestamp(5_000));
         tracker.answer(&host(2), Timestamp(5_000));
         assert!(tracker.reset(Timestamp(9_000)).is_empty(), "dark, but not down");
-        tracker.tell(vec![down(1)], Timestamp(5_500));
+        tracker.set_down(vec![down(1)], Timestamp(5_500));
         assert!(tracker.reset(Timestamp(5_900)).is_empty(), "down, but it answered just now");
         assert_eq!(tracker.conditions(Timestamp(5_900))[0].code, "agent-silent");
         assert_eq!(tracker.reset(Timestamp(6_000)), down(1).addresses);
@@ -180,15 +181,15 @@ mod tests {
         let mut tracker = tracker();
         for at in (0..70_000).step_by(250) {
             tracker.answer(&host(1), Timestamp(at));
-            tracker.tell(vec![down(1)], Timestamp(at));
+            tracker.set_down(vec![down(1)], Timestamp(at));
             assert!(tracker.reset(Timestamp(at)).is_empty());
         }
     }
 
     #[test]
-    fn it_is_lifted_by_an_answer_by_the_leader_and_by_time() {
+    fn a_reset_ends_on_a_reply_a_new_list_or_expiry() {
         let mut tracker = tracker();
-        tracker.tell(vec![down(1)], Timestamp(10_000));
+        tracker.set_down(vec![down(1)], Timestamp(10_000));
         assert!(!tracker.reset(Timestamp(10_000)).is_empty());
         tracker.answer(&host(1), Timestamp(11_000));
         assert!(tracker.reset(Timestamp(11_000)).is_empty(), "it answers");
@@ -196,40 +197,40 @@ mod tests {
         assert!(!tracker.reset(Timestamp(69_999)).is_empty());
         assert!(tracker.reset(Timestamp(70_000)).is_empty(), "not said again for a minute");
         assert!(tracker.conditions(Timestamp(70_000)).is_empty());
-        tracker.tell(vec![down(1)], Timestamp(70_000));
+        tracker.set_down(vec![down(1)], Timestamp(70_000));
         assert!(!tracker.reset(Timestamp(70_000)).is_empty());
-        tracker.tell(Vec::new(), Timestamp(70_500));
+        tracker.set_down(Vec::new(), Timestamp(70_500));
         assert!(tracker.reset(Timestamp(70_500)).is_empty(), "up again");
     }
 
     #[test]
-    fn silence_counts_only_from_the_first_question_on() {
+    fn the_timeout_starts_with_the_first_ping() {
         let mut tracker = Tracker::default();
-        tracker.tell(vec![down(1), down(3)], Timestamp(5_000));
+        tracker.set_down(vec![down(1), down(3)], Timestamp(5_000));
         assert!(tracker.reset(Timestamp(6_000)).is_empty(), "nobody was asked");
-        tracker.asking(&[host(1)].into(), Timestamp(6_000));
+        tracker.pinging(&[host(1)].into(), Timestamp(6_000));
         assert!(tracker.reset(Timestamp(6_900)).is_empty());
         assert!(tracker.conditions(Timestamp(6_900)).is_empty(), "nobody says that it answers");
         assert_eq!(tracker.reset(Timestamp(7_000)), down(1).addresses, "host 3 cannot be asked");
-        tracker.asked_nobody();
-        tracker.asking(&[host(1)].into(), Timestamp(8_000));
+        tracker.ping_failed();
+        tracker.pinging(&[host(1)].into(), Timestamp(8_000));
         assert!(tracker.reset(Timestamp(8_500)).is_empty());
     }
 
     #[test]
-    fn a_pause_of_this_agent_makes_no_host_dark_and_lets_none_go() {
+    fn a_suspension_of_this_agent_changes_no_hosts_reachability() {
         let mut tracker = Tracker::default();
         let both: BTreeSet<HostId> = [host(1), host(2)].into();
-        tracker.tell(vec![down(1), down(2)], Timestamp(10_000));
+        tracker.set_down(vec![down(1), down(2)], Timestamp(10_000));
         for at in (10_000..=12_000).step_by(250) {
-            tracker.asking(&both, Timestamp(at));
+            tracker.pinging(&both, Timestamp(at));
             tracker.answer(&host(1), Timestamp(at));
         }
         assert_eq!(tracker.reset(Timestamp(12_000)), down(2).addresses);
-        tracker.asking(&both, Timestamp(15_000));
+        tracker.pinging(&both, Timestamp(15_000));
         assert_eq!(tracker.reset(Timestamp(15_000)), down(2).addresses, "nobody asked host 1 for 3 s");
         for at in (15_250..=16_000).step_by(250) {
-            tracker.asking(&both, Timestamp(at));
+            tracker.pinging(&both, Timestamp(at));
         }
         assert_eq!(tracker.reset(Timestamp(16_000)).len(), 2, "asked again, and silent");
     }

@@ -30,7 +30,7 @@ mod tests {
     use crate::fixtures::{member, name, plan};
 
     #[test]
-    fn only_who_is_in_an_open_network_too_leaves_from_a_closed_one() {
+    fn egress_from_a_closed_network_requires_an_open_one() {
         let closed = |last: u8| Attachment { network: name("dbnet"), address: [172, 31, 10, last].into() };
         let (mut both, mut shut_in) = (member(1), member(2));
         both.addresses.push(closed(1));

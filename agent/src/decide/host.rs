@@ -32,7 +32,7 @@ pub struct Host {
 
 /// Whether the member has reported its system id, or has none. A database gets that id when its data is initialized, so an
 /// interrupted first start must be repeated until then.
-fn has_told(ledger: &PersistentState, member: &MemberPlan) -> bool {
+fn has_system_id(ledger: &PersistentState, member: &MemberPlan) -> bool {
     let known = ledger.volumes.get(&member.member).and_then(|known| known.system_id.as_ref());
     member.rendered.system_id.is_none() || known.is_some()
 }
@@ -87,8 +87,8 @@ impl Host {
             }
             if let Phase::Running { since } = memory.phase {
                 let first = container.is_some_and(|c| c.first);
-                let told = has_told(&self.ledger, member);
-                let lasted = first && told && now.since(since) >= FIRST_START_LASTED;
+                let is_initialized = has_system_id(&self.ledger, member);
+                let lasted = first && is_initialized && now.since(since) >= FIRST_START_LASTED;
                 changed |= lasted && self.ledger.first_done.insert(member.member);
             }
         }
@@ -113,8 +113,8 @@ impl Host {
 
     /// Records a successful probe, which can complete the first start. Returns true if the state must be saved.
     pub fn probe_succeeded(&mut self, member: MemberId) -> bool {
-        let told = self.member(member).is_none_or(|plan| has_told(&self.ledger, plan));
-        told && self.ledger.started.contains(&member) && self.ledger.first_done.insert(member)
+        let is_initialized = self.member(member).is_none_or(|plan| has_system_id(&self.ledger, plan));
+        is_initialized && self.ledger.started.contains(&member) && self.ledger.first_done.insert(member)
     }
 
     /// The next steps after [`Self::observe`] with the same list.
@@ -236,7 +236,7 @@ impl Host {
         }
     }
 
-    /// Records the start of a member that runs once. True = the ledger changed.
+    /// Records the start of a member that runs once. Returns true if the state changed.
     fn begin_run(&mut self, id: MemberId) -> bool {
         let Some(member) = self.member(id).filter(|member| member.rendered.options.run_once) else {
             return false;
@@ -246,7 +246,7 @@ impl Host {
         true
     }
 
-    /// Takes the hint from a failed start, and ends or withdraws its run. True = the ledger changed.
+    /// Takes the hint from a failed start, and ends or withdraws its run. Returns true if the state changed.
     fn start_refused(&mut self, id: MemberId, why: &Refusal) -> bool {
         let hint = self.member(id).and_then(|member| {
             let Refusal::Engine { message } = why else { return None };
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_stands_while_its_guard_is_asked_again_and_no_longer_than_the_stop_is_wanted() {
+    fn a_guards_refusal_lasts_while_the_stop_is_planned() {
         let (mut state, seen) = started(|m| m.guard = Some(release().guard));
         let refused = |state: &Host| {
             let (gates, seen) = (gates(), std::slice::from_ref(&seen));
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_start_that_lasts_is_over_for_good() {
+    fn a_first_start_completes_after_running_long_enough() {
         let (mut state, seen) = started(|m| m.rendered.first_command = Some(vec!["form".to_owned()]));
         assert!(!state.observe(Timestamp(11), std::slice::from_ref(&seen)));
         assert!(state.observe(Timestamp(10_010), std::slice::from_ref(&seen)));
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_start_of_an_engine_with_an_id_is_over_when_it_told_it() {
+    fn a_first_start_completes_only_once_the_system_id_is_known() {
         let (mut state, seen) = started(|m| {
             m.rendered.first_command = Some(vec!["form".to_owned()]);
             m.rendered.system_id = Some(Probe { timeout_ms: 1_000, ask: Ask::Tcp { port: 1 } });
@@ -440,7 +440,7 @@ mod tests {
 
     /// Otherwise its system id is never recorded, and its directory remains after the member's removal.
     #[test]
-    fn the_data_of_a_container_that_the_ledger_does_not_know_is_noted_when_it_is_seen() {
+    fn volumes_of_an_unrecorded_container_are_recorded() {
         let (mut state, seen) = started(|m| m.rendered.volumes.push(data_volume()));
         assert!(state.ledger.volumes.is_empty());
         assert!(state.observe(Timestamp(20), std::slice::from_ref(&seen)));
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_taken_away_is_tried_again_after_a_while_and_not_at_once() {
+    fn a_failed_removal_is_retried_after_a_delay() {
         let (mut state, seen) = started(|_| {});
         state.ledger.accept(plan(2, vec![]), &host(), PLATFORM).unwrap();
         let volumes = KnownVolumes {

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_problem_stops_only_whom_it_concerns() {
+    fn a_problem_blocks_only_the_affected_members() {
         let (dbnet, proxy) = (Name::new("dbnet").unwrap(), Name::new("proxy").unwrap());
         let one = Problem::network("net-overlap", &dbnet, "x");
         assert!(one.stops_member([&proxy, &dbnet].into_iter()));

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::finding::Finding;
 
 /// The mesh's overhead per packet in bytes: 60 with IPv4, 80 with IPv6.
-const MESH_TAKES: u32 = 80;
+const MESH_OVERHEAD: u32 = 80;
 /// Above this the kernel swaps out processes to keep file caches.
 const SWAPPINESS_MAX: u32 = 10;
 
@@ -122,7 +122,7 @@ pub fn uplink(root: &Path, routes: &str, mesh_mtu: u16) -> Finding {
         return Finding::warn(check, "no default route", "other hosts must be reachable; check `ip route`");
     };
     let mtu: u32 = read(root, &format!("sys/class/net/{device}/mtu")).trim().parse().unwrap_or_default();
-    let needed = u32::from(mesh_mtu) + MESH_TAKES;
+    let needed = u32::from(mesh_mtu) + MESH_OVERHEAD;
     if mtu >= needed {
         return Finding::ok(check, format!("MTU of {device} is {mtu}, the mesh needs {needed}"));
     }
@@ -131,7 +131,7 @@ pub fn uplink(root: &Path, routes: &str, mesh_mtu: u16) -> Finding {
         format!("MTU of {device} is {mtu}, the mesh needs {needed}: large responses would stall"),
         format!(
             "raise it to {needed}, or set the mesh's mtu to {} in the spec before members are placed",
-            mtu.saturating_sub(MESH_TAKES)
+            mtu.saturating_sub(MESH_OVERHEAD)
         ),
     )
 }
@@ -156,7 +156,7 @@ mod tests {
     const RELEASE: (&str, &str) = ("proc/sys/kernel/osrelease", "6.1.0-28-amd64\n");
 
     #[test]
-    fn a_good_host_has_nothing_to_say() {
+    fn a_healthy_host_passes_all_checks() {
         let good = host(&[
             CONTROLLERS,
             RELEASE,
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn upgrades_that_come_by_themselves_are_fine_only_without_docker() {
+    fn unattended_upgrades_must_exclude_docker() {
         let program = ("usr/bin/unattended-upgrade", "");
         let auto = ("etc/apt/apt.conf.d/20auto-upgrades", "APT::Periodic::Unattended-Upgrade \"1\";\n");
         let comment = (

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_engine_has_nothing_to_say_and_each_fault_is_named() {
+    fn each_docker_misconfiguration_is_reported() {
         assert_eq!(verdicts(facts()), []);
         let old = EngineFacts { api: "1.9".into(), runc: "1.1.5+ds1".into(), ..facts() };
         assert_eq!(verdicts(old), [("engine", Verdict::Fail), ("runc", Verdict::Warn)]);

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_remedy_stands_below_its_finding() {
+    fn a_hint_is_printed_below_its_finding() {
         let text =
             table(&[Finding::ok("engine", "Docker 20.10"), Finding::fail("nft", "missing", "install it")]);
         assert_eq!(text, "ok    engine  Docker 20.10\nfail  nft     missing\n              -> install it\n");

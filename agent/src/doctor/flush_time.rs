@@ -24,7 +24,7 @@ pub fn flush_time(dir: &Path) -> Finding {
     let check = "flush time";
     let existing = dir.ancestors().find(|dir| dir.exists()).unwrap_or_else(|| Path::new("/"));
     match measure(existing) {
-        Ok(median) => judge(median, existing),
+        Ok(median) => classify(median, existing),
         Err(error) => Finding::fail(
             check,
             format!("{}: {error}", existing.display()),
@@ -47,7 +47,7 @@ fn measure(dir: &Path) -> std::io::Result<Duration> {
     Ok(times.get(times.len() / 2).copied().unwrap_or(LIMIT))
 }
 
-fn judge(median: Duration, dir: &Path) -> Finding {
+fn classify(median: Duration, dir: &Path) -> Finding {
     let check = "flush time";
     let millis = median.as_secs_f64() * 1_000.0;
     let text =
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn slow_is_a_warning_and_too_slow_a_failure() {
-        let verdict = |ms| judge(Duration::from_millis(ms), Path::new("/x")).verdict;
+        let verdict = |ms| classify(Duration::from_millis(ms), Path::new("/x")).verdict;
         assert_eq!([verdict(20), verdict(21), verdict(101)], [Verdict::Ok, Verdict::Warn, Verdict::Fail]);
     }
 

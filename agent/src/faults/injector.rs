@@ -12,13 +12,13 @@ use muster_runtime::tasks::TaskGroup;
 
 use crate::container::freezer;
 use crate::faults::units::{self, Daemon};
-use crate::network::dark;
-use crate::probes::action::NotDone;
+use crate::network::drill;
+use crate::probes::action::ActionError;
 use crate::shared::{Shared, pause};
-use crate::state::faults::{ActiveFault, FaultKind, LASTS_MAX};
+use crate::state::faults::{ActiveFault, FAULT_DURATION_MAX, FaultKind};
 
 /// Interval of the expiry check, and so the longest time by which a fault can overrun.
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 /// Freezes a member's container.
 ///
@@ -29,9 +29,9 @@ pub async fn freeze(
     task: TaskId,
     member: MemberId,
     lasts: Millis,
-) -> Result<String, NotDone> {
-    let switch = freezer::switch(first_process(shared, member).await?).map_err(NotDone::Failed)?;
-    units::thaw_after(&switch, task, lasts.min(LASTS_MAX)).await?;
+) -> Result<String, ActionError> {
+    let switch = freezer::switch(first_process(shared, member).await?).map_err(ActionError::Failed)?;
+    units::thaw_after(&switch, task, lasts.min(FAULT_DURATION_MAX)).await?;
     begin(shared, lasts, FaultKind::Frozen { switch }).await
 }
 
@@ -39,7 +39,7 @@ pub async fn freeze(
 ///
 /// # Errors
 /// The fault could not be applied completely, and is reverted.
-pub async fn darken(shared: &Shared, lasts: Millis) -> Result<String, NotDone> {
+pub async fn emulate_power_loss(shared: &Shared, lasts: Millis) -> Result<String, ActionError> {
     begin(shared, lasts, FaultKind::Dark).await
 }
 
@@ -52,15 +52,15 @@ pub async fn host_fault(
     (task, member): (TaskId, &MemberPlan),
     fault: &HostFault,
     lasts: Millis,
-) -> Result<String, NotDone> {
-    let lasts = lasts.min(LASTS_MAX);
+) -> Result<String, ActionError> {
+    let lasts = lasts.min(FAULT_DURATION_MAX);
     let total = Millis(HOST_FAULT_DELAY.0 + lasts.0);
     let armed = match fault {
         HostFault::Partition(partition) => {
             return begin(shared, total, FaultKind::Partition(partition.clone())).await;
         }
         HostFault::LosePackets => {
-            dark::lose_packets(total).await.map_err(|error| NotDone::Failed(error.to_string()))
+            drill::lose_packets(total).await.map_err(|error| ActionError::Failed(error.to_string()))
         }
         HostFault::StallDisk => units::stall_disk(shared.state_dir(), task, lasts).await,
         HostFault::HangProcess => {
@@ -68,7 +68,7 @@ pub async fn host_fault(
                 .rendered
                 .ports
                 .first()
-                .ok_or_else(|| NotDone::Refused("the member has no port".to_owned()))?;
+                .ok_or_else(|| ActionError::Refused("the member has no port".to_owned()))?;
             units::hang(first_process(shared, member.member).await?, port.port, task, lasts).await
         }
         HostFault::StopDocker => units::stop_for(Daemon::Docker, task, lasts).await,
@@ -79,22 +79,22 @@ pub async fn host_fault(
     armed.map(|()| "done".to_owned())
 }
 
-async fn first_process(shared: &Shared, member: MemberId) -> Result<u32, NotDone> {
+async fn first_process(shared: &Shared, member: MemberId) -> Result<u32, ActionError> {
     let container = shared
         .target(member)
         .container
-        .ok_or_else(|| NotDone::Failed("the member is not running".to_owned()))?;
-    shared.runtime.first_process(&container).await.map_err(|error| NotDone::Failed(error.to_string()))
+        .ok_or_else(|| ActionError::Failed("the member is not running".to_owned()))?;
+    shared.runtime.first_process(&container).await.map_err(|error| ActionError::Failed(error.to_string()))
 }
 
 // The fault is saved before it is applied, so that a restarted agent can revert it.
-async fn begin(shared: &Shared, lasts: Millis, what: FaultKind) -> Result<String, NotDone> {
+async fn begin(shared: &Shared, lasts: Millis, what: FaultKind) -> Result<String, ActionError> {
     let since = shared.clock.now();
-    let fault = ActiveFault { since, until: since.after(Millis(lasts.0.min(LASTS_MAX.0))), what };
+    let fault = ActiveFault { since, until: since.after(Millis(lasts.0.min(FAULT_DURATION_MAX.0))), what };
     shared.state().host.ledger.faults.push(fault.clone());
     if let Err(error) = shared.persist().await {
         forget(shared, &fault);
-        return Err(NotDone::Failed(error));
+        return Err(ActionError::Failed(error));
     }
     tracing::warn!(?fault, "injecting drill fault");
     let done = apply(shared, &fault).await;
@@ -111,7 +111,7 @@ async fn begin(shared: &Shared, lasts: Millis, what: FaultKind) -> Result<String
                 state.host.hold_all(since);
             }
             drop(state);
-            Err(NotDone::Failed(error))
+            Err(ActionError::Failed(error))
         }
     }
 }
@@ -121,7 +121,7 @@ async fn apply(shared: &Shared, fault: &ActiveFault) -> Result<(), String> {
         FaultKind::Frozen { switch } => freezer::freeze(switch),
         FaultKind::Partition(partition) => {
             let ends = fault.until.since(shared.clock.now());
-            dark::partition(partition, ends).await.map_err(|error| error.to_string())
+            drill::partition(partition, ends).await.map_err(|error| error.to_string())
         }
         FaultKind::Dark => {
             let plan = shared.state().host.plan().cloned().ok_or("this host has no plan")?;
@@ -133,7 +133,7 @@ async fn apply(shared: &Shared, fault: &ActiveFault) -> Result<(), String> {
 }
 
 async fn cut(plan: &HostPlan, lasts: Millis) -> Result<(), String> {
-    dark::cut(&plan.network, lasts).await.map_err(|error| error.to_string())
+    drill::cut(&plan.network, lasts).await.map_err(|error| error.to_string())
 }
 
 async fn kill_all(shared: &Shared) -> Result<(), String> {
@@ -152,16 +152,16 @@ async fn kill_all(shared: &Shared) -> Result<(), String> {
 /// Never: failures are retried.
 pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible> {
     let token = group.token();
-    token.run_until_cancelled(again(&shared)).await;
+    token.run_until_cancelled(reapply(&shared)).await;
     while !token.is_cancelled() {
-        look(&shared).await;
-        token.run_until_cancelled(pause(LOOK, &shared.fault_wake)).await;
+        revert_expired(&shared).await;
+        token.run_until_cancelled(pause(CHECK_PERIOD, &shared.fault_wake)).await;
     }
     Ok(())
 }
 
 /// Reapplies the isolation of an unexpired fault at startup, because a reboot or a flush may have removed its rules.
-async fn again(shared: &Shared) {
+async fn reapply(shared: &Shared) {
     let (plan, faults) = {
         let state = shared.state();
         (state.host.plan().cloned(), state.host.ledger.faults.clone())
@@ -176,7 +176,7 @@ async fn again(shared: &Shared) {
     }
 }
 
-async fn look(shared: &Shared) {
+async fn revert_expired(shared: &Shared) {
     let now = shared.clock.now();
     let over: Vec<ActiveFault> = {
         let state = shared.state();
@@ -186,7 +186,7 @@ async fn look(shared: &Shared) {
         let undone = match &fault.what {
             FaultKind::Frozen { switch } => freezer::thaw(switch),
             FaultKind::Dark | FaultKind::Partition(_) => {
-                dark::lift().await.map_err(|error| error.to_string())
+                drill::lift().await.map_err(|error| error.to_string())
             }
         };
         if let Err(error) = undone {

@@ -10,7 +10,7 @@ use muster_model::time::Millis;
 
 use crate::container::freezer;
 use crate::network::command::run;
-use crate::probes::action::NotDone;
+use crate::probes::action::ActionError;
 
 /// Socket activation would start Docker again at the agent's next request.
 const DOCKER_SOCKET: &str = "docker.socket";
@@ -41,9 +41,9 @@ async fn is_active(unit: &str) -> bool {
 }
 
 /// Stops a daemon after [`HOST_FAULT_DELAY`], and starts it again when `lasts` has passed.
-pub async fn stop_for(daemon: Daemon, task: TaskId, lasts: Millis) -> Result<(), NotDone> {
+pub async fn stop_for(daemon: Daemon, task: TaskId, lasts: Millis) -> Result<(), ActionError> {
     if !is_active(daemon.unit()).await {
-        return Err(NotDone::Refused(format!(
+        return Err(ActionError::Refused(format!(
             "{} is not an active systemd unit on this host",
             daemon.unit()
         )));
@@ -53,9 +53,9 @@ pub async fn stop_for(daemon: Daemon, task: TaskId, lasts: Millis) -> Result<(),
 }
 
 /// Suspends the processes that listen on a port in the network namespace of `first`.
-pub async fn hang(first: u32, port: u16, task: TaskId, lasts: Millis) -> Result<(), NotDone> {
+pub async fn hang(first: u32, port: u16, task: TaskId, lasts: Millis) -> Result<(), ActionError> {
     let words = ["-t", &first.to_string(), "-n", "ss", "-ltnpH", "sport", "=", &format!(":{port}")];
-    let sockets = run("nsenter", &words, "").await.map_err(|error| NotDone::Failed(error.to_string()))?;
+    let sockets = run("nsenter", &words, "").await.map_err(|error| ActionError::Failed(error.to_string()))?;
     let owners =
         sockets.split(r#"",pid="#).skip(1).filter_map(|rest| rest.split(',').next()?.parse::<u32>().ok());
     // A program chooses its own name in that output, so each number is checked.
@@ -63,14 +63,14 @@ pub async fn hang(first: u32, port: u16, task: TaskId, lasts: Millis) -> Result<
     let owners: Vec<String> =
         owners.filter(|owner| namespace(*owner) == namespace(first)).map(|it| it.to_string()).collect();
     if owners.is_empty() {
-        return Err(NotDone::Refused(format!("no process of the member listens on port {port}")));
+        return Err(ActionError::Refused(format!("no process of the member listens on port {port}")));
     }
     let owners = owners.join(" ");
     start(&unit(task, lasts, &format!("kill -STOP {owners}"), &format!("sh -c 'kill -CONT {owners}'"))).await
 }
 
 /// Suspends writes to the file system of `directory`. Reads continue, so the undo can be started from the same one.
-pub async fn stall_disk(directory: &Path, task: TaskId, lasts: Millis) -> Result<(), NotDone> {
+pub async fn stall_disk(directory: &Path, task: TaskId, lasts: Millis) -> Result<(), ActionError> {
     let words = [
         "--noheadings",
         "--raw",
@@ -79,11 +79,11 @@ pub async fn stall_disk(directory: &Path, task: TaskId, lasts: Millis) -> Result
         "--target",
         &directory.to_string_lossy(),
     ];
-    let mounts = run("findmnt", &words, "").await.map_err(|error| NotDone::Failed(error.to_string()))?;
+    let mounts = run("findmnt", &words, "").await.map_err(|error| ActionError::Failed(error.to_string()))?;
     let Some(mount) = freezable(&mounts) else {
         let why =
             format!("{} must be on an ext4 or XFS file system that is not a bind mount", directory.display());
-        return Err(NotDone::Refused(why));
+        return Err(ActionError::Refused(why));
     };
     start(&unit(task, lasts, &format!("fsfreeze --freeze {mount}"), &format!("fsfreeze --unfreeze {mount}")))
         .await
@@ -102,16 +102,16 @@ fn is_plain(path: &str) -> bool {
 }
 
 /// Thaws a cgroup shortly after `lasts`, in case the agent cannot.
-pub async fn thaw_after(switch: &Path, task: TaskId, lasts: Millis) -> Result<(), NotDone> {
+pub async fn thaw_after(switch: &Path, task: TaskId, lasts: Millis) -> Result<(), ActionError> {
     let path = switch.to_str().filter(|path| is_plain(path));
     let path =
-        path.ok_or_else(|| NotDone::Refused(format!("unsupported cgroup path {}", switch.display())))?;
+        path.ok_or_else(|| ActionError::Refused(format!("unsupported cgroup path {}", switch.display())))?;
     start(&unit(task, lasts, "true", &format!("sh -c 'echo {} >{path}'", freezer::thawed(switch)))).await
 }
 
-async fn start(arguments: &[String]) -> Result<(), NotDone> {
+async fn start(arguments: &[String]) -> Result<(), ActionError> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    run("systemd-run", &arguments, "").await.map(drop).map_err(|error| NotDone::Failed(error.to_string()))
+    run("systemd-run", &arguments, "").await.map(drop).map_err(|error| ActionError::Failed(error.to_string()))
 }
 
 fn arguments(daemon: Daemon, with_socket: bool, task: TaskId, lasts: Millis) -> Vec<String> {

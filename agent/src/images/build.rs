@@ -11,7 +11,7 @@ use muster_proto::agents::{ImageBuild, ImageOffer};
 use muster_runtime::spool::room;
 use tokio::sync::watch;
 
-use super::fetch::{FetchError, Line};
+use super::fetch::{FetchError, ImageClient};
 use crate::container::runtime::docker::DockerEngine;
 use crate::container::runtime::docker_content::BuildOrder;
 use crate::container::runtime::images::ImageEngine as _;
@@ -28,7 +28,7 @@ pub(super) async fn run(
     docker: &DockerEngine,
     context: &Path,
     (offer, options): (&ImageOffer, &ImageBuild),
-    line: &mut Line,
+    line: &mut ImageClient,
 ) -> Result<(), FetchError> {
     let (latest, watched) = watch::channel(String::new());
     let report = async {
@@ -152,11 +152,11 @@ impl Build<'_> {
     async fn clean_up(&self) {
         for step in self.output.steps.iter().rev() {
             if self.docker.is_nameless(step).await {
-                self.docker.take_away(step).await.ok();
+                self.docker.remove_reference(step).await.ok();
             }
         }
         for image in &self.pulled {
-            if let Err(error) = self.docker.take_away(image).await {
+            if let Err(error) = self.docker.remove_reference(image).await {
                 tracing::info!(%error, image, "cannot remove base image");
             }
         }

@@ -31,11 +31,11 @@ pub enum FetchError {
 }
 
 /// A coordinator connection for image transfers.
-pub struct Line {
+pub struct ImageClient {
     client: AgentsClient<Channel>,
 }
 
-impl Line {
+impl ImageClient {
     /// Connects to the last known leader.
     ///
     /// # Errors

@@ -189,7 +189,7 @@ async fn content(
     let loaded = loaded.await;
     // The containerd store keeps an image that it could not unpack.
     if loaded.is_err() && !images.iter().any(|(image, _)| image.id == id) {
-        contents.docker.take_away(&id).await.ok();
+        contents.docker.remove_reference(&id).await.ok();
         // A kept manifest may be the cause. Without any, the sender falls back to all layers.
         remove_unused_manifests(contents, &[]);
     }

@@ -16,7 +16,7 @@ use muster_proto::agents::ImageOffer;
 use muster_runtime::spool::Spool;
 use muster_runtime::tasks::TaskGroup;
 
-use super::fetch::{FetchError, Line};
+use super::fetch::{FetchError, ImageClient};
 use super::free_space::room;
 use super::{layers, receive};
 use crate::container::image_contents::Contents;
@@ -31,7 +31,7 @@ use crate::storage::disk::{Disk, Fill};
 /// Interval between two inventories of the images.
 const PERIOD: Duration = Duration::from_secs(15);
 /// How long a removal is reported as a condition.
-const TOLD: Duration = Duration::from_secs(600);
+const REPORTED_FOR: Duration = Duration::from_secs(600);
 /// A push fails once Docker has been unresponsive for this long. After two minutes without a status, the coordinator would
 /// assume an outdated agent instead.
 const ENGINE_SILENT: Millis = Millis::seconds(60);
@@ -52,36 +52,36 @@ pub struct ImageManager {
 ///
 /// # Errors
 /// Never.
-pub async fn run(keeper: ImageManager, group: TaskGroup) -> Result<(), Infallible> {
+pub async fn run(manager: ImageManager, group: TaskGroup) -> Result<(), Infallible> {
     let token = group.token();
-    let mut book = ImageIndex::load(&keeper.state);
-    let mut told: Option<Instant> = None;
-    let period = period(keeper.grace);
+    let mut index = ImageIndex::load(&manager.state);
+    let mut reported_at: Option<Instant> = None;
+    let period = period(manager.grace);
     let mut due = Instant::now();
     while !token.is_cancelled() {
         let act = async {
-            keeper.see(&mut book);
-            while let Some(offer) = keeper.shared.images.next() {
-                keeper.answer(&offer, &mut book).await;
+            manager.see(&mut index);
+            while let Some(offer) = manager.shared.images.next() {
+                manager.answer(&offer, &mut index).await;
                 // A small archive follows its first offer at once, and should not wait for a check of all images.
                 due = due.min(Instant::now() + Duration::from_secs(u64::from(!offer.ready)));
             }
-            if Instant::now() >= due || keeper.shared.images.removed.swap(false, Ordering::Relaxed) {
+            if Instant::now() >= due || manager.shared.images.removed.swap(false, Ordering::Relaxed) {
                 due = Instant::now() + period;
-                match keeper.look(&mut book).await {
+                match manager.refresh(&mut index).await {
                     Ok(removed) if !removed.is_empty() => {
-                        told = Some(Instant::now());
-                        keeper.shared.say("images", vec![removal(&removed)]);
+                        reported_at = Some(Instant::now());
+                        manager.shared.say("images", vec![removal(&removed)]);
                     }
-                    Ok(_) if told.is_some_and(|at| at.elapsed() > TOLD) => {
-                        told = None;
-                        keeper.shared.say("images", Vec::new());
+                    Ok(_) if reported_at.is_some_and(|at| at.elapsed() > REPORTED_FOR) => {
+                        reported_at = None;
+                        manager.shared.say("images", Vec::new());
                     }
                     Ok(_) => {}
                     Err(error) => tracing::debug!(%error, "cannot check images"),
                 }
             }
-            pause(due.saturating_duration_since(Instant::now()), &keeper.shared.images.bell).await;
+            pause(due.saturating_duration_since(Instant::now()), &manager.shared.images.manager_wake).await;
         };
         token.run_until_cancelled(act).await;
     }
@@ -102,16 +102,16 @@ impl ImageManager {
     }
 
     /// Handles an offer. The coordinator repeats it until it receives a final status.
-    async fn answer(&self, offer: &ImageOffer, book: &mut ImageIndex) {
-        let mut line = match Line::open(&self.link).await {
+    async fn answer(&self, offer: &ImageOffer, index: &mut ImageIndex) {
+        let mut line = match ImageClient::open(&self.link).await {
             Ok(line) => line,
             Err(status) => return tracing::debug!(%status, "cannot connect to download an image"),
         };
-        let got = Box::pin(self.get(offer, book, &mut line)).await;
+        let got = Box::pin(self.get(offer, index, &mut line)).await;
         if let Err(FetchError::Interrupted(why)) = &got {
             tracing::info!(why, names = ?offer.names, "image download incomplete");
         }
-        let Some((state, text)) = self.word(got) else { return };
+        let Some((state, text)) = self.push_status(got) else { return };
         if state.is_final() {
             self.shared.images.withdraw(&offer.sha256);
             tracing::info!(%state, text, names = ?offer.names, "image push finished");
@@ -122,7 +122,7 @@ impl ImageManager {
     }
 
     /// The status to report, or `None` if the transfer will be retried.
-    fn word(&self, got: Result<PushState, FetchError>) -> Option<(PushState, String)> {
+    fn push_status(&self, got: Result<PushState, FetchError>) -> Option<(PushState, String)> {
         match got {
             Ok(state) => Some((state, String::new())),
             Err(FetchError::Failed(why)) => Some((PushState::Failed, why)),
@@ -142,18 +142,18 @@ impl ImageManager {
     async fn get(
         &self,
         offer: &ImageOffer,
-        book: &mut ImageIndex,
-        line: &mut Line,
+        index: &mut ImageIndex,
+        line: &mut ImageClient,
     ) -> Result<PushState, FetchError> {
         let spool = self.spool();
         if offer.build.is_none() && self.has(offer).await? {
-            self.note_received(offer, book);
+            self.note_received(offer, index);
             spool.remove(&offer.sha256);
             return Ok(PushState::Had);
         }
         let left = offer.size.saturating_sub(spool.have(&offer.sha256));
         let store = self.engine.store().await.map_err(failed)?;
-        self.make_room(book, || room(&self.state, &store, left, offer.size)).await?;
+        self.make_room(index, || room(&self.state, &store, left, offer.size)).await?;
         if !offer.ready {
             return Ok(PushState::Wanted);
         }
@@ -163,7 +163,7 @@ impl ImageManager {
             Some(build) => super::build::run(&self.contents.docker, &archive, (offer, build), line).await,
             None if offer.layered => {
                 let loaded = layers::load(&self.contents, &store, offer, &archive).await;
-                loaded.map(|local_tags| book.copied(&local_tags, self.shared.clock.now()))
+                loaded.map(|local_tags| index.copied(&local_tags, self.shared.clock.now()))
             }
             None => {
                 let loaded = self.load(offer, &archive, &store.directory).await;
@@ -172,7 +172,7 @@ impl ImageManager {
         };
         spool.remove(&offer.sha256);
         taken?;
-        self.note_received(offer, book);
+        self.note_received(offer, index);
         Ok(PushState::Loaded)
     }
 
@@ -199,7 +199,7 @@ impl ImageManager {
             // The containerd store keeps the names of an image that it could not unpack; the next push would skip this host.
             if !is_copy && self.has(offer).await.unwrap_or(false) {
                 for name in &offer.names {
-                    self.engine.take_away(name).await.ok();
+                    self.engine.remove_reference(name).await.ok();
                 }
             }
             return Err(not_loaded(error, directory));
@@ -220,43 +220,43 @@ impl ImageManager {
         self.engine.all().await.map_err(failed)
     }
 
-    fn note_received(&self, offer: &ImageOffer, book: &mut ImageIndex) {
+    fn note_received(&self, offer: &ImageOffer, index: &mut ImageIndex) {
         let note = if offer.fingerprint.is_empty() { ImageIndex::pushed } else { ImageIndex::copied };
-        note(book, &offer.names, self.shared.clock.now());
-        self.store(book);
+        note(index, &offer.names, self.shared.clock.now());
+        self.store(index);
         self.shared.wake.notify_one();
         self.shared.images.supply_wake.notify_one();
     }
 
-    fn store(&self, book: &ImageIndex) {
-        if let Err(error) = book.store(&self.state) {
+    fn store(&self, index: &ImageIndex) {
+        if let Err(error) = index.store(&self.state) {
             tracing::warn!(%error, "cannot write the image index");
         }
     }
 
     /// Records the images that the plan needs. Called for each plan, so that no revision is missed.
-    fn see(&self, book: &mut ImageIndex) -> Option<Arc<HostPlan>> {
+    fn see(&self, index: &mut ImageIndex) -> Option<Arc<HostPlan>> {
         let plan = self.shared.state().host.ledger.plan.clone()?;
-        let before = book.clone();
-        book.see(&plan, &self.shared.images.needed(), self.shared.clock.now());
-        if book.changed_since(&before) {
-            self.store(book);
+        let before = index.clone();
+        index.see(&plan, &self.shared.images.needed(), self.shared.clock.now());
+        if index.changed_since(&before) {
+            self.store(index);
         }
         Some(plan)
     }
 
     /// Updates the index and removes unused images. Returns the removed ones.
-    async fn look(&self, book: &mut ImageIndex) -> Result<Vec<Idle>, EngineError> {
+    async fn refresh(&self, index: &mut ImageIndex) -> Result<Vec<Idle>, EngineError> {
         self.spool().sweep(&[]);
         let disk = Disk::new(&self.engine.store().await?.directory);
         let images = self.engine.all().await?;
-        let removed = self.collect(book, &images, || disk.fill().is_ok_and(Fill::is_under_pressure)).await?;
+        let removed = self.collect(index, &images, || disk.fill().is_ok_and(Fill::is_under_pressure)).await?;
         let images = if removed.is_empty() { images } else { self.engine.all().await? };
         // Forget images that were removed outside Muster, because the index has a size limit.
-        let before = book.clone();
-        book.sync(&images, self.shared.clock.now());
-        if book.changed_since(&before) {
-            self.store(book);
+        let before = index.clone();
+        index.sync(&images, self.shared.clock.now());
+        if index.changed_since(&before) {
+            self.store(index);
         }
         let has_changed = self.contents.all().await.is_ok_and(|all| {
             let digits = BTreeSet::from_iter(all.iter().map(|(_, content)| tag_digits(&content.fingerprint)));
@@ -271,7 +271,7 @@ impl ImageManager {
                 (facts.fingerprints.replace(digits), std::mem::replace(&mut facts.builds, builds.collect()));
             before.0 != facts.fingerprints || before.1 != facts.builds
         });
-        if self.shared.images.hold(book.held(&images)) || has_changed {
+        if self.shared.images.hold(index.held(&images)) || has_changed {
             self.shared.changed.notify_one();
         }
         Ok(removed)
@@ -280,11 +280,11 @@ impl ImageManager {
     /// Removes unused images until `fits` succeeds.
     async fn make_room(
         &self,
-        book: &mut ImageIndex,
+        index: &mut ImageIndex,
         fits: impl Fn() -> Result<(), String> + Sync,
     ) -> Result<(), FetchError> {
         if fits().is_err() {
-            self.collect(book, &self.all().await?, || fits().is_err()).await.map_err(failed)?;
+            self.collect(index, &self.all().await?, || fits().is_err()).await.map_err(failed)?;
         }
         fits().map_err(FetchError::Failed)
     }
@@ -292,7 +292,7 @@ impl ImageManager {
     /// Removes the images that are due. It decides again after each, because the plan and the disk change meanwhile.
     async fn collect(
         &self,
-        book: &mut ImageIndex,
+        index: &mut ImageIndex,
         images: &[EngineImage],
         pressure: impl Fn() -> bool,
     ) -> Result<Vec<Idle>, EngineError> {
@@ -302,15 +302,15 @@ impl ImageManager {
         let has_untagged = images.iter().any(|image| image.tags.is_empty());
         let contents = if has_untagged { self.contents.all().await? } else { Vec::new() };
         // In this order, so that the index has seen the list that permits the removal.
-        while self.shared.images.is_informed() && self.see(book).is_some_and(|plan| self.may_remove(&plan)) {
-            let pinned = contents.iter().filter(|(_, content)| book.is_pinned(&content.fingerprint));
+        while self.shared.images.is_informed() && self.see(index).is_some_and(|plan| self.may_remove(&plan)) {
+            let pinned = contents.iter().filter(|(_, content)| index.is_pinned(&content.fingerprint));
             in_use.extend(pinned.map(|(image, _)| image.id.clone()));
             let retention = Retention {
                 grace: self.grace,
                 pressure: pressure(),
                 operating: !self.shared.images.is_quiet(),
             };
-            let due = book.idle(images, &in_use, retention, self.shared.clock.now());
+            let due = index.idle(images, &in_use, retention, self.shared.clock.now());
             let Some(idle) = due.into_iter().find(|idle| tried.insert(idle.names.clone())) else { break };
             if self.remove(&idle).await {
                 removed.push(idle);
@@ -327,14 +327,14 @@ impl ImageManager {
 
     async fn remove(&self, idle: &Idle) -> bool {
         for name in &idle.names {
-            if let Err(error) = self.engine.take_away(name).await {
+            if let Err(error) = self.engine.remove_reference(name).await {
                 tracing::info!(%error, name, "cannot remove image");
                 return false;
             }
         }
         for digest in &idle.digests {
             // Most are gone with the last tag.
-            self.engine.take_away(digest).await.ok();
+            self.engine.remove_reference(digest).await.ok();
         }
         tracing::info!(names = ?idle.names, bytes = idle.bytes, "image removed");
         true

@@ -40,8 +40,8 @@ struct Slow(Arc<Shared>);
 
 impl ImageEngine for Slow {
     fn all(&self) -> Call<'_, Vec<EngineImage>> {
-        self.0.images.leader_says(false);
-        self.0.images.leader_needs(vec!["app:1".to_owned()]);
+        self.0.images.set_quiet(false);
+        self.0.images.set_needed(vec!["app:1".to_owned()]);
         Box::pin(ready(Ok(vec![image("sha256:1", &["app:1"]), image("sha256:2", &["app:2"])])))
     }
 
@@ -53,7 +53,7 @@ impl ImageEngine for Slow {
         Box::pin(ready(Ok(())))
     }
 
-    fn take_away<'a>(&'a self, _: &'a str) -> Call<'a, ()> {
+    fn remove_reference<'a>(&'a self, _: &'a str) -> Call<'a, ()> {
         Box::pin(ready(Ok(())))
     }
 
@@ -62,7 +62,7 @@ impl ImageEngine for Slow {
     }
 }
 
-async fn keeper(dir: &Path) -> ImageManager {
+async fn manager(dir: &Path) -> ImageManager {
     let shared = fixtures::agent(dir);
     shared.accept(fixtures::plan(1, Vec::new()), SecretMap::new()).await.unwrap();
     ImageManager {
@@ -76,62 +76,62 @@ async fn keeper(dir: &Path) -> ImageManager {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_restart_nothing_goes_that_another_host_needs() {
+async fn images_needed_elsewhere_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let keeper = keeper(dir.path()).await;
+    let manager = manager(dir.path()).await;
     // An index saved long before the restart.
-    let mut book = ImageIndex::load(dir.path());
-    book.pushed(&["app:1".to_owned(), "app:2".to_owned()], Timestamp(0));
-    let removed = keeper.look(&mut book).await.unwrap();
+    let mut index = ImageIndex::load(dir.path());
+    index.pushed(&["app:1".to_owned(), "app:2".to_owned()], Timestamp(0));
+    let removed = manager.refresh(&mut index).await.unwrap();
     let names: Vec<String> = removed.into_iter().flat_map(|idle| idle.names).collect();
     assert_eq!(names, ["app:2"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plan_that_was_only_found_on_the_disk_takes_no_image_away() {
+async fn an_unconfirmed_plan_removes_no_image() {
     let dir = tempfile::tempdir().unwrap();
-    let keeper = keeper(dir.path()).await;
-    keeper.shared.state().host.ledger.unconfirmed = true;
-    let mut book = ImageIndex::load(dir.path());
-    book.pushed(&["app:2".to_owned()], Timestamp(0));
-    assert!(keeper.look(&mut book).await.unwrap().is_empty());
+    let manager = manager(dir.path()).await;
+    manager.shared.state().host.ledger.unconfirmed = true;
+    let mut index = ImageIndex::load(dir.path());
+    index.pushed(&["app:2".to_owned()], Timestamp(0));
+    assert!(manager.refresh(&mut index).await.unwrap().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_shortens_the_period_also_during_an_operation() {
     let dir = tempfile::tempdir().unwrap();
-    let keeper = ImageManager { grace: Millis::seconds(86_400), ..keeper(dir.path()).await };
-    let (mut book, images) = (ImageIndex::load(dir.path()), keeper.all().await.unwrap());
-    book.copied(&["app:1".to_owned(), "app:2".to_owned()], Timestamp(keeper.shared.clock.now().0 - 60_000));
-    assert!(keeper.collect(&mut book, &images, || false).await.unwrap().is_empty());
-    assert_eq!(keeper.collect(&mut book, &images, || true).await.unwrap().len(), 1);
+    let manager = ImageManager { grace: Millis::seconds(86_400), ..manager(dir.path()).await };
+    let (mut index, images) = (ImageIndex::load(dir.path()), manager.all().await.unwrap());
+    index.copied(&["app:1".to_owned(), "app:2".to_owned()], Timestamp(manager.shared.clock.now().0 - 60_000));
+    assert!(manager.collect(&mut index, &images, || false).await.unwrap().is_empty());
+    assert_eq!(manager.collect(&mut index, &images, || true).await.unwrap().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_book_forgets_what_others_removed() {
+async fn the_index_forgets_externally_removed_images() {
     let dir = tempfile::tempdir().unwrap();
-    let keeper = keeper(dir.path()).await;
-    let mut book = ImageIndex::load(dir.path());
-    book.pushed(&["app:1".to_owned(), "pruned:1".to_owned()], keeper.shared.clock.now());
-    assert!(keeper.look(&mut book).await.unwrap().is_empty());
+    let manager = manager(dir.path()).await;
+    let mut index = ImageIndex::load(dir.path());
+    index.pushed(&["app:1".to_owned(), "pruned:1".to_owned()], manager.shared.clock.now());
+    assert!(manager.refresh(&mut index).await.unwrap().is_empty());
     let written = std::fs::read_to_string(dir.path().join("images.json")).unwrap();
     assert!(written.contains("app:1") && !written.contains("pruned:1"), "{written}");
 }
 
 #[test]
-fn where_no_image_ever_goes_the_engine_is_not_asked_more_often() {
+fn disabled_removal_keeps_the_default_interval() {
     assert_eq!(period(Millis(0)), PERIOD);
     assert_eq!(period(Millis::seconds(20)), Duration::from_secs(10));
 }
 
 #[test]
-fn an_engine_that_does_not_answer_ends_no_push() {
+fn a_docker_timeout_does_not_fail_a_push() {
     assert!(matches!(failed(EngineError::NotAnswering("x".to_owned())), FetchError::Interrupted(_)));
     assert!(matches!(failed(EngineError::Refused("x".to_owned())), FetchError::Failed(_)));
 }
 
 #[test]
-fn a_removal_is_said_with_its_size() {
+fn a_removal_is_reported_with_its_size() {
     let idle =
         Idle { names: vec!["app:1".to_owned(), "app:2".to_owned()], digests: Vec::new(), bytes: 5 << 20 };
     let said = removal(&[idle]);
@@ -141,29 +141,30 @@ fn a_removal_is_said_with_its_size() {
 
 /// Otherwise the coordinator reports an outdated agent after two minutes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_engine_that_is_silent_for_long_is_named_as_the_reason() {
+async fn a_long_docker_outage_is_reported_as_the_cause() {
     let dir = tempfile::tempdir().unwrap();
-    let keeper = keeper(dir.path()).await;
+    let manager = manager(dir.path()).await;
     let silent_for = |seconds: u64| {
-        let since = Timestamp(keeper.shared.clock.now().0 - Millis::seconds(seconds).0);
-        let mut state = keeper.shared.state();
+        let since = Timestamp(manager.shared.clock.now().0 - Millis::seconds(seconds).0);
+        let mut state = manager.shared.state();
         (state.engine.answering, state.engine.since) = (false, since);
     };
-    let word = || keeper.word(Err(failed(EngineError::NotAnswering("no such file".to_owned()))));
+    let push_status =
+        || manager.push_status(Err(failed(EngineError::NotAnswering("no such file".to_owned()))));
     silent_for(10);
-    assert_eq!(word(), None, "it may only start again");
+    assert_eq!(push_status(), None, "it may only start again");
     silent_for(61);
-    let (state, why) = word().expect("the operator waits");
+    let (state, why) = push_status().expect("the operator waits");
     assert!(
         state == PushState::Failed && why.contains("no such file; check `systemctl status docker`"),
         "{why}"
     );
-    keeper.shared.state().engine.answering = true;
-    assert_eq!(word(), None, "it is the way to the coordinator that was lost");
+    manager.shared.state().engine.answering = true;
+    assert_eq!(push_status(), None, "it is the way to the coordinator that was lost");
 }
 
 #[test]
-fn an_archive_that_was_not_loaded_is_told_with_the_place() {
+fn a_load_error_names_the_directory() {
     let full = EngineError::Refused("no space left on device".to_owned());
     let why = not_loaded(full, Path::new("/var/lib/docker")).to_string();
     assert_eq!(why, "Docker could not load the image into /var/lib/docker: no space left on device");

@@ -14,7 +14,7 @@ use muster_runtime::tasks::{OnError, TaskGroup};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use super::fetch::Line;
+use super::fetch::ImageClient;
 use crate::container::image_contents::Contents;
 use crate::container::runtime::images::EngineImage;
 use crate::shared::Shared;
@@ -83,8 +83,10 @@ impl Queries {
             ImageQuery::Export { fingerprint } => json(&export(contents, &fingerprint).await?),
             ImageQuery::Upload { sha256 } if is_digest(&sha256) => {
                 let spool = contents.spool();
-                let sent =
-                    async { Line::open(&self.link).await.map_err(text)?.upload(&sha256, &spool).await }.await;
+                let sent = async {
+                    ImageClient::open(&self.link).await.map_err(text)?.upload(&sha256, &spool).await
+                }
+                .await;
                 spool.remove(&sha256);
                 json(&sent?)
             }

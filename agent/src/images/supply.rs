@@ -186,7 +186,7 @@ async fn pull_from(
         |error: crate::container::runtime::EngineError| failed(ProblemCode::Unreachable, error.to_string());
     let architecture = docker.describe_image(&pulled).await.map_err(unusable)?.architecture;
     if architecture != native_architecture() {
-        docker.take_away(&pulled).await.ok();
+        docker.remove_reference(&pulled).await.ok();
         let detail = format!("the image is {architecture}, the host is {}", native_architecture());
         let code =
             if architecture.is_empty() { ProblemCode::Incomplete } else { ProblemCode::WrongArchitecture };

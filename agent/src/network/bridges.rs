@@ -18,7 +18,7 @@ pub fn interface_exists(name: &str) -> bool {
 }
 
 /// The host's state at the start of a pass.
-pub struct Seen<'a> {
+pub struct Inventory<'a> {
     /// All Docker networks.
     pub networks: &'a [EngineNetwork],
     /// All routes of the host.
@@ -32,7 +32,7 @@ pub async fn ensure<E: NetworkEngine>(
     engine: &E,
     platform: &str,
     plans: &[NetworkPlan],
-    seen: &Seen<'_>,
+    seen: &Inventory<'_>,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
     for plan in plans {
@@ -66,7 +66,7 @@ async fn one<E: NetworkEngine>(
     engine: &E,
     plan: &NetworkPlan,
     wanted: &EngineNetwork,
-    seen: &Seen<'_>,
+    seen: &Inventory<'_>,
 ) -> Result<(), Problem> {
     let refused = |code, text: String| Err(Problem::network(code, &plan.name, text));
     let there = seen.networks.iter().find(|network| network.name == wanted.name);
@@ -116,7 +116,7 @@ async fn one<E: NetworkEngine>(
 }
 
 /// Describes a Docker network or route that overlaps the network to be created.
-fn conflict(plan: &NetworkPlan, wanted: &EngineNetwork, seen: &Seen<'_>) -> Option<String> {
+fn conflict(plan: &NetworkPlan, wanted: &EngineNetwork, seen: &Inventory<'_>) -> Option<String> {
     let remedy =
         "set another subnet for the network under `networks:` in the spec, or remove the conflicting network";
     let name = &plan.name;

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_chain_is_asked_first_and_the_operators_rules_survive() {
+    fn the_jump_comes_first_and_the_operators_rules_survive() {
         let saved =
             format!("{DOCKER}-A DOCKER-USER -s 203.0.113.7/32 -j DROP\n-A DOCKER-USER -j RETURN\nCOMMIT\n");
         let input = changes(&saved, &segments()).unwrap();

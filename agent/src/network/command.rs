@@ -20,10 +20,7 @@ const MESSAGE_LEN_MAX: usize = 400;
 pub enum CommandError {
     /// It is not installed, or could not be started.
     #[error("cannot run `{program}` ({source}); install it")]
-    Start {
-        program: String,
-        source: std::io::Error,
-    },
+    Start { program: String, source: std::io::Error },
     /// It exited with an error.
     #[error("`{command}` failed: {message}")]
     Failed {

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_addresses_only_the_table_is_taken_away() {
+    fn without_addresses_the_table_is_deleted() {
         assert!(!script(&BTreeSet::new()).contains("chain"));
         let text = script(&[Ipv4Addr::new(172, 31, 10, 18), Ipv4Addr::new(172, 31, 20, 18)].into());
         assert!(

@@ -160,8 +160,8 @@ const AUDIENCE: &str = "type ipv4_addr . inet_proto . inet_service . ipv4_addr; 
 
 // The order of the rules matters. Chain `raw` passes traffic to the host itself from any source, because the provider's
 // network, and the operator in it, may overlap a Muster subnet.
-// Denied egress is dropped before `established` is accepted, so closing a network also ends its open connections; `ct
-// direction original` exempts replies from published ports. Fenced addresses lose their open connections too.
+// Denied egress is dropped before `established` is accepted, so closing a network also ends its open connections;
+// `ct direction original` exempts replies from published ports. Fenced addresses lose their open connections too.
 // Link-local addresses belong to the provider. Its metadata service gives the server's secrets to any caller, but some
 // providers also run their DNS servers there.
 // The agent's own connections to a fenced address are reset too, so that its health checks select no proxy that members cannot

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_block_and_a_foreign_preshared_key_are_put_right() {
+    fn a_new_block_and_a_foreign_preshared_key_are_reconciled() {
         let mut wider = peer("B", 2);
         wider.blocks.push("172.31.20.32/28".parse().unwrap());
         let device = Device::parse(

@@ -21,10 +21,10 @@ pub mod balancer;
 pub(crate) mod bridges;
 mod chain;
 pub(crate) mod command;
-pub(crate) mod dark;
 pub(crate) mod dead;
 pub mod device;
 pub mod dns;
+pub(crate) mod drill;
 pub mod engine;
 pub(crate) mod filter;
 mod filter_load;
@@ -57,7 +57,7 @@ use muster_model::spec::Egress;
 pub(crate) use self::chain::forget as forget_chain;
 pub(crate) use self::raw::{exists as raw_chain_exists, forget as forget_raw_chain};
 
-use self::bridges::{Seen, interface_exists};
+use self::bridges::{Inventory, interface_exists};
 use self::filter::{Ruleset, Segment};
 use self::filter_load::Filter;
 use self::names::DEVICE;
@@ -144,7 +144,7 @@ impl<E: NetworkEngine> Network<E> {
             problems.extend(self.filter.ensure(&ruleset).await);
         }
         if let Some(networks) = &networks {
-            let seen = Seen { networks, routes: &routes, ours: &ours };
+            let seen = Inventory { networks, routes: &routes, ours: &ours };
             problems.extend(bridges::ensure(&self.engine, &self.platform, &plan.networks, &seen).await);
         }
         let ready: Vec<&NetworkPlan> =

@@ -141,7 +141,7 @@ fn disables_iptables(settings: &str, arguments: &str) -> bool {
 fn needs(shared: &Shared) -> Option<Needs> {
     let (plan, running) = {
         let state = shared.state();
-        if state.looked.is_none() && state.seen.is_empty() {
+        if state.listed_at_turn.is_none() && state.seen.is_empty() {
             return None;
         }
         let running = state.seen.iter().filter(|it| it.running()).map(|it| (it.member, it.hash.clone()));

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hosts_own_addresses_are_those_of_others_devices() {
+    fn host_addresses_exclude_musters_interfaces() {
         let routes = parse(
             r#"[{"type":"local","dst":"127.0.0.0/8","dev":"lo"},{"type":"local","dst":"127.0.0.1","dev":"lo"},
                 {"type":"local","dst":"172.31.10.5","dev":"eth0"},{"type":"local","dst":"172.31.10.5","dev":"eth1"},

@@ -11,7 +11,7 @@ use crate::shared::target::Target;
 
 /// Why an action did not complete.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NotDone {
+pub enum ActionError {
     /// A guard failed, so nothing was attempted.
     Refused(String),
     /// Tried and failed, or its effect is not known.
@@ -26,11 +26,11 @@ pub async fn action(
     runtime: &dyn ContainerRuntime,
     target: &Target,
     spec: &ActionSpec,
-) -> Result<String, NotDone> {
+) -> Result<String, ActionError> {
     if let Some(guard) = &spec.guard {
-        request::check(runtime, target, guard).await.map_err(NotDone::Refused)?;
+        request::check(runtime, target, guard).await.map_err(ActionError::Refused)?;
     }
-    perform(runtime, target, &spec.run, deadline(spec.timeout_ms)).await.map_err(NotDone::Failed)
+    perform(runtime, target, &spec.run, deadline(spec.timeout_ms)).await.map_err(ActionError::Failed)
 }
 
 /// Releases a member's role. Call it only after a confirmed stop. `anyway` skips the guard.
@@ -42,15 +42,15 @@ pub async fn release(
     target: &Target,
     spec: &ReleaseSpec,
     anyway: bool,
-) -> Result<String, NotDone> {
+) -> Result<String, ActionError> {
     let limit = deadline(spec.timeout_ms);
     let both = async {
         if !anyway {
-            request::check(runtime, target, &spec.guard).await.map_err(NotDone::Refused)?;
+            request::check(runtime, target, &spec.guard).await.map_err(ActionError::Refused)?;
         }
-        perform(runtime, target, &spec.act, limit).await.map_err(NotDone::Failed)
+        perform(runtime, target, &spec.act, limit).await.map_err(ActionError::Failed)
     };
-    let late = |_| NotDone::Failed(format!("timed out after {limit:?}"));
+    let late = |_| ActionError::Failed(format!("timed out after {limit:?}"));
     tokio::time::timeout(limit, both).await.map_err(late)?
 }
 

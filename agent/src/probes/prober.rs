@@ -25,7 +25,7 @@ const SHORTEST: Duration = Duration::from_millis(100);
 /// Interval between queries of the system id.
 const SYSTEM_ID_PERIOD: Duration = Duration::from_secs(10);
 /// Longest sleep, so that new members are noticed.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL: Duration = Duration::from_millis(250);
 /// Checks at multiples of this interval start together: every wakeup of an idle process has a cost of its own.
 const GRID_MS: u64 = 1_000;
 /// Checks up to this interval keep their connection. The number of connections of their user is limited.
@@ -74,11 +74,11 @@ impl Wanted {
 /// # Errors
 /// Never.
 pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible> {
-    group.token().run_until_cancelled(join(ask_all(&shared), setup::schedule::run(&shared))).await;
+    group.token().run_until_cancelled(join(run_checks(&shared), setup::schedule::run(&shared))).await;
     Ok(())
 }
 
-async fn ask_all(shared: &Arc<Shared>) {
+async fn run_checks(shared: &Arc<Shared>) {
     let mut next: BTreeMap<Key, Instant> = BTreeMap::new();
     let mut under_way = FuturesUnordered::new();
     let (mut wanted, origin) = (Wanted::default(), Instant::now());
@@ -91,7 +91,7 @@ async fn ask_all(shared: &Arc<Shared>) {
                 .map(|due| (due.key.clone(), *next.get(&due.key).unwrap_or(&now)))
                 .collect();
         }
-        let mut soonest = on_grid(origin, now + LOOK, LOOK);
+        let mut soonest = on_grid(origin, now + POLL, POLL);
         for due in &wanted.checks {
             let Some(at) = next.get_mut(&due.key) else { continue };
             if *at > now {
@@ -100,7 +100,7 @@ async fn ask_all(shared: &Arc<Shared>) {
             }
             let overdue = now + request::deadline(due.probe.timeout_ms) + due.every;
             *at = overdue;
-            under_way.push(question(shared, due.clone(), origin, now).map(move |done| (done, overdue)));
+            under_way.push(run_check(shared, due.clone(), origin, now).map(move |done| (done, overdue)));
         }
         tokio::select! {
             () = tokio::time::sleep_until(soonest) => {}
@@ -125,7 +125,7 @@ fn on_grid(origin: Instant, at: Instant, step: Duration) -> Instant {
     at - Duration::from_nanos(u64::try_from(excess).unwrap_or_default())
 }
 
-async fn question(shared: &Arc<Shared>, due: Due, origin: Instant, started: Instant) -> (Key, Instant) {
+async fn run_check(shared: &Arc<Shared>, due: Due, origin: Instant, started: Instant) -> (Key, Instant) {
     let target = shared.target(due.key.0);
     let mut session = due.session.lock().await.take();
     let mut answer = request::ask_again(shared.runtime.as_ref(), &target, &due.probe, &mut session).await;

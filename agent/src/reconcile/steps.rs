@@ -13,7 +13,7 @@ use crate::container::{last_lines, profile};
 use crate::decide::diff::{Step, StepKind};
 use crate::decide::host::Outcome;
 use crate::network;
-use crate::probes::action::{self, NotDone};
+use crate::probes::action::{self, ActionError};
 use crate::probes::request;
 use crate::reconcile::provision;
 use crate::reconcile::step_error::StepError;
@@ -107,7 +107,7 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, StepError> {
             // Millions of files take minutes, during which heartbeats and restarts must continue.
             let gone = simulated::in_place(|| match discard {
                 true => volumes.delete(step.member),
-                false => volumes.put_aside(step.member, now),
+                false => volumes.move_to_quarantine(step.member, now),
             });
             gone.map_err(|message| StepError::Refused(Refusal::Engine { message }))?;
         }
@@ -150,7 +150,7 @@ async fn reload(shared: &Shared, member: &MemberPlan, actions: &BTreeSet<String>
             tracing::warn!(member = %id, action = name, ?why, "reload failed");
             // The failure can be permanent, and does not concern the next container.
             failed.insert(name.clone());
-            let (NotDone::Refused(output) | NotDone::Failed(output)) = why;
+            let (ActionError::Refused(output) | ActionError::Failed(output)) = why;
             first.get_or_insert_with(|| (name.clone(), output));
         }
     }

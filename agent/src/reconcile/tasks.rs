@@ -15,7 +15,7 @@ use crate::container::last_lines::without_secrets;
 use crate::container::profile;
 use crate::container::runtime::{ContainerRuntime, NewContainer};
 use crate::faults::injector;
-use crate::probes::action::{self, NotDone};
+use crate::probes::action::{self, ActionError};
 use crate::probes::request::{self, cut, deadline};
 use crate::shared::Shared;
 use crate::storage::disk::Disk;
@@ -84,9 +84,9 @@ async fn run_task(shared: &Shared, task: Task) {
     let limit = deadline(task.timeout_ms) + CLEANUP_GRACE;
     let outcome = match tokio::time::timeout(limit, attempt(shared, &task)).await {
         Ok(Ok(answer)) => TaskOutcome::Done { answer: cut(answer) },
-        Ok(Err(NotDone::Refused(why))) => TaskOutcome::Refused { why: cut(why) },
+        Ok(Err(ActionError::Refused(why))) => TaskOutcome::Refused { why: cut(why) },
         // Operations display this text, so secrets are removed.
-        Ok(Err(NotDone::Failed(why))) => {
+        Ok(Err(ActionError::Failed(why))) => {
             TaskOutcome::Failed { why: cut(without_secrets(&why, &shared.state().secrets)) }
         }
         Err(_) => TaskOutcome::Failed { why: format!("timed out after {limit:?}") },
@@ -111,11 +111,11 @@ async fn with_image(
     id: MemberId,
     image: Option<&str>,
     timeout: Duration,
-) -> Result<(Arc<HostPlan>, MemberPlan), NotDone> {
+) -> Result<(Arc<HostPlan>, MemberPlan), ActionError> {
     let expires = tokio::time::Instant::now() + timeout;
     loop {
         let (plan, member) =
-            shared.planned(id).ok_or_else(|| NotDone::Failed("no such member".to_owned()))?;
+            shared.planned(id).ok_or_else(|| ActionError::Failed("no such member".to_owned()))?;
         let pinned = match image {
             Some(image) => member.images.iter().rfind(|planned| planned.image == image),
             None => member.images.current.as_ref(),
@@ -125,21 +125,21 @@ async fn with_image(
             return Ok((plan, member));
         }
         if let Content::Unresolved { problem: Some(problem) } = &pinned.content {
-            return Err(NotDone::Failed(format!("image {}: {problem}", pinned.image)));
+            return Err(ActionError::Failed(format!("image {}: {problem}", pinned.image)));
         }
         if tokio::time::Instant::now() >= expires {
-            return Err(NotDone::Failed(format!("image {} is not on this host yet", pinned.image)));
+            return Err(ActionError::Failed(format!("image {} is not on this host yet", pinned.image)));
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
 }
 
-async fn attempt(shared: &Shared, task: &Task) -> Result<String, NotDone> {
-    let failed = |text: &str| NotDone::Failed(text.to_owned());
+async fn attempt(shared: &Shared, task: &Task) -> Result<String, ActionError> {
+    let failed = |text: &str| ActionError::Failed(text.to_owned());
     let runtime = shared.runtime.as_ref();
     let target = shared.target(task.member);
     if let Some(guard) = &task.guard {
-        request::check(runtime, &target, guard).await.map_err(NotDone::Refused)?;
+        request::check(runtime, &target, guard).await.map_err(ActionError::Refused)?;
     }
     let (_, member) = shared.planned(task.member).ok_or_else(|| failed("no such member"))?;
     let limit = deadline(task.timeout_ms);
@@ -148,40 +148,42 @@ async fn attempt(shared: &Shared, task: &Task) -> Result<String, NotDone> {
             let action = member.rendered.actions.get(name);
             action::action(runtime, &target, action.ok_or_else(|| failed("no such action"))?).await
         }
-        TaskKind::Act { act } => action::perform(runtime, &target, act, limit).await.map_err(NotDone::Failed),
+        TaskKind::Act { act } => {
+            action::perform(runtime, &target, act, limit).await.map_err(ActionError::Failed)
+        }
         TaskKind::Exec { argv } => {
             let ask = Ask::Exec { argv: argv.clone() };
             let answer = request::ask(runtime, &target, &Probe { timeout_ms: task.timeout_ms, ask }).await;
-            if answer.ok { Ok(answer.body) } else { Err(NotDone::Failed(answer.body)) }
+            if answer.ok { Ok(answer.body) } else { Err(ActionError::Failed(answer.body)) }
         }
         TaskKind::OneShot { image, command, apart } => {
             let (plan, member) = with_image(shared, task.member, image.as_deref(), limit / 2).await?;
             if !apart && running(shared, task.member) {
-                return Err(NotDone::Refused("the member is running".to_owned()));
+                return Err(ActionError::Refused("the member is running".to_owned()));
             }
             if !apart {
                 let known = shared.state().host.ledger.volumes.get(&task.member).cloned();
-                shared.volumes.prepare(&plan, &member, known.as_ref()).map_err(NotDone::Failed)?;
+                shared.volumes.prepare(&plan, &member, known.as_ref()).map_err(ActionError::Failed)?;
             }
             let secrets = Arc::clone(&shared.state().secrets);
-            shared.files.sync(&member, &secrets).map_err(|error| NotDone::Failed(error.to_string()))?;
+            shared.files.sync(&member, &secrets).map_err(|error| ActionError::Failed(error.to_string()))?;
             let places = shared.places(task.member);
             let mut wanted = profile::one_shot(&plan, &member, &places, image.as_deref(), command);
             if *apart {
-                profile::set_apart(&mut wanted, &member);
+                profile::replace_volumes_with_tmpfs(&mut wanted, &member);
             }
             run_one_shot(runtime, &wanted, task.id, limit).await
         }
         TaskKind::ReadFile { volume, path } => {
-            shared.volumes.read_file(task.member, volume, path).map_err(NotDone::Failed)
+            shared.volumes.read_file(task.member, volume, path).map_err(ActionError::Failed)
         }
         TaskKind::FreeSpace => {
-            let fill = Disk::new(&free_space_root(shared, &member)).fill().map_err(NotDone::Failed)?;
+            let fill = Disk::new(&free_space_root(shared, &member)).fill().map_err(ActionError::Failed)?;
             Ok(fill.free.to_string())
         }
         TaskKind::EtcdRelease(release) => request::etcd_release::release(release, limit).await,
         TaskKind::Freeze { for_ms } => injector::freeze(shared, task.id, task.member, Millis(*for_ms)).await,
-        TaskKind::KillHost { for_ms } => injector::darken(shared, Millis(*for_ms)).await,
+        TaskKind::KillHost { for_ms } => injector::emulate_power_loss(shared, Millis(*for_ms)).await,
         TaskKind::HostFault { fault, for_ms } => {
             injector::host_fault(shared, (task.id, &member), fault, Millis(*for_ms)).await
         }
@@ -195,17 +197,17 @@ async fn run_one_shot(
     wanted: &NewContainer,
     id: TaskId,
     limit: Duration,
-) -> Result<String, NotDone> {
+) -> Result<String, ActionError> {
     let ended = runtime.run_once(wanted, id, limit).await;
-    let ended = ended.map_err(|error| NotDone::Failed(error.to_string()))?;
+    let ended = ended.map_err(|error| ActionError::Failed(error.to_string()))?;
     let output = String::from_utf8_lossy(&ended.output).into_owned();
-    if ended.code == 0 { Ok(output) } else { Err(NotDone::Failed(format!("{}: {output}", ended.code))) }
+    if ended.code == 0 { Ok(output) } else { Err(ActionError::Failed(format!("{}: {output}", ended.code))) }
 }
 
 // Safety of this order: the hold is set before the signal, or the worker could restart the member first.
-async fn kill(shared: &Shared, member: MemberId, hold: Millis) -> Result<String, NotDone> {
+async fn kill(shared: &Shared, member: MemberId, hold: Millis) -> Result<String, ActionError> {
     if !running(shared, member) {
-        return Err(NotDone::Refused("the member is not running".to_owned()));
+        return Err(ActionError::Refused("the member is not running".to_owned()));
     }
     let hold = Millis(hold.0.min(HOLD_MAX.0));
     if hold.0 > 0 {
@@ -216,7 +218,7 @@ async fn kill(shared: &Shared, member: MemberId, hold: Millis) -> Result<String,
     if let Err(error) = shared.runtime.signal(&container, "SIGKILL").await {
         // The kill failed, so a later crash is real and its restart must not be delayed.
         shared.state().host.memory.entry(member).or_default().held_until = None;
-        return Err(NotDone::Failed(error.to_string()));
+        return Err(ActionError::Failed(error.to_string()));
     }
     Ok("killed".to_owned())
 }

@@ -89,11 +89,11 @@ pub async fn keep_network(
     group: TaskGroup,
 ) -> Result<(), Infallible> {
     let token = group.token();
-    let mut turned_away = shared.turned_away.subscribe();
+    let mut is_duplicate = shared.is_duplicate.subscribe();
     let mut let_out_before = Vec::new();
     while !token.is_cancelled() {
         let plan = shared.state().host.plan().map(|plan| (plan.network.clone(), egress::let_out(plan)));
-        let isolated = *turned_away.borrow_and_update();
+        let isolated = *is_duplicate.borrow_and_update();
         let round = async {
             let Some((plan, let_out)) = plan else { return pause(PERIOD, &shared.network_wake).await };
             let keeper = keeper.as_mut();
@@ -117,7 +117,7 @@ pub async fn keep_network(
             biased;
             () = token.cancelled() => {}
             // This also interrupts a pass: otherwise the first pass of a cloned machine would join the mesh.
-            _ = turned_away.changed() => {}
+            _ = is_duplicate.changed() => {}
             () = round => {}
         }
     }
@@ -224,7 +224,7 @@ fn is_filtered(problems: &[Problem]) -> bool {
 pub async fn keep_disk(shared: Arc<Shared>, disk: Disk, group: TaskGroup) -> Result<(), Infallible> {
     let token = group.token();
     while !token.is_cancelled() {
-        match tokio::task::block_in_place(|| disk.look()) {
+        match tokio::task::block_in_place(|| disk.maintain()) {
             Ok(fill) => {
                 let (condition, encryption) = (disk.condition(fill), disk.encryption());
                 let mut state = shared.state();

@@ -123,7 +123,7 @@ pub async fn died(shared: &Arc<Shared>, group: &TaskGroup, container: &str, code
         // If a step has ended since the last listing, the listing is stale: a member that was just started would appear
         // to have crashed, and release its role while running. The next round handles the exit instead. Busy members
         // get no step in any case, so they are ignored here and a slow start blocks no other member.
-        if state.unsure().any(|member| !state.host.busy.contains(&member)) {
+        if state.stale_members().any(|member| !state.host.busy.contains(&member)) {
             return false;
         }
         let Some(dead) = state.seen.iter_mut().find(|c| c.id == container && c.running()) else {
@@ -161,7 +161,7 @@ async fn round_at(shared: &Arc<Shared>, group: &TaskGroup, depth: Depth) -> Dura
     let Some(plan) = shared.state().host.ledger.plan.clone() else {
         let mut state = shared.state();
         state.seen = seen;
-        state.looked = Some(turn);
+        state.listed_at_turn = Some(turn);
         drop(state);
         shared.changed.notify_one();
         return PERIOD;
@@ -170,7 +170,7 @@ async fn round_at(shared: &Arc<Shared>, group: &TaskGroup, depth: Depth) -> Dura
     let gates = simulated::in_place(|| gates(shared, &plan, &seen, images));
     let now = shared.clock.now();
     let Some(decided) = decide(shared, turn, seen, gates, now) else { return Duration::ZERO };
-    shared.state().looked = Some(turn);
+    shared.state().listed_at_turn = Some(turn);
     if !launch(shared, group, decided).await {
         return UNRESPONSIVE_PERIOD;
     }
@@ -203,7 +203,7 @@ type Inventory = (Vec<ContainerStatus>, BTreeSet<String>);
 /// The last inventory, if no step is in progress, is waiting, or has ended since it was taken.
 fn settled_inventory(shared: &Shared) -> Option<Inventory> {
     let state = shared.state();
-    let is_current = state.host.plan().is_some() && state.looked == Some(state.turns);
+    let is_current = state.host.plan().is_some() && state.listed_at_turn == Some(state.turns);
     let is_settled = is_current && state.host.busy.is_empty() && state.steps.is_empty();
     is_settled.then(|| (state.seen.clone(), state.gates.images.clone()))
 }
@@ -226,7 +226,7 @@ async fn inventory(shared: &Shared, depth: Depth) -> Result<Inventory, EngineErr
 
 fn record_engine_status(shared: &Shared, response: Result<(), &EngineError>) {
     let mut state = shared.state();
-    state.looked = state.looked.filter(|_| response.is_ok());
+    state.listed_at_turn = state.listed_at_turn.filter(|_| response.is_ok());
     if state.engine.answering != response.is_ok() {
         let since = shared.clock.now();
         let version = state.engine.version.clone();
@@ -273,7 +273,7 @@ fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTr
     };
     if !shared.state().gates.images.is_subset(&images) {
         shared.images.removed.store(true, Ordering::Relaxed);
-        shared.images.bell.notify_one();
+        shared.images.manager_wake.notify_one();
     }
     let mut tags = plan.images().filter_map(|image| image.local_tag());
     if tags.any(|tag| !images.contains(&tag)) {
@@ -319,7 +319,7 @@ fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTr
         }
         let mut state = shared.state();
         if state.host.data_seen(id, volumes.with_data) {
-            state.data_written = false;
+            state.is_saved = false;
         }
         drop(state);
         let problem = network_problem(network.as_ref(), plan, member);
@@ -337,7 +337,7 @@ fn inherit(shared: &Shared, plan: &HostPlan, busy: &BTreeSet<MemberId>, gates: &
             Ok(()) => {
                 let mut state = shared.state();
                 if state.host.note_volumes(member.member) {
-                    state.data_written = false;
+                    state.is_saved = false;
                 }
             }
             Err(Refusal::VolumeLost { found }) => drop(gates.volumes_lost.insert(member.member, found)),
@@ -418,7 +418,7 @@ fn decide(
     if state.turns != turn {
         return None;
     }
-    let mut persist = state.host.observe(now, &seen) || !state.data_written;
+    let mut persist = state.host.observe(now, &seen) || !state.is_saved;
     let steps = state.host.steps(now, &seen, &gates);
     let to_run: Vec<Step> =
         steps.iter().filter(|step| !matches!(step.kind, StepKind::Wait { .. })).cloned().collect();
@@ -429,7 +429,7 @@ fn decide(
         }
     }
     persist |= !recorded.is_empty();
-    state.data_written = true;
+    state.is_saved = true;
     let running: BTreeSet<MemberId> = seen.iter().filter(|c| c.running()).map(|c| c.member).collect();
     state.probes.retain(|(member, _), _| running.contains(member));
     state.missed.retain(|(member, _)| running.contains(member));
@@ -445,7 +445,7 @@ fn decide(
 fn abandon(shared: &Shared, decided: &mut Decided, error: &str) {
     tracing::error!(error, "cannot write the agent state; only members that ran before are started");
     let mut state = shared.state();
-    state.data_written = false;
+    state.is_saved = false;
     let recorded = &decided.recorded;
     decided.to_run.retain(|step| {
         let again = matches!(step.kind, StepKind::Start | StepKind::Release { .. });

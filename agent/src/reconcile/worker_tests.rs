@@ -396,7 +396,7 @@ async fn tasks_are_done_once_and_a_kill_holds_the_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_container_apart_may_run_beside_its_member() {
+async fn only_a_task_without_volumes_may_run_beside_its_member() {
     let world = World::new();
     let mut plan = fixtures::plan(1, vec![world.member()]);
     world.accept_plan(plan.clone()).await;
@@ -635,7 +635,7 @@ async fn members_that_ran_before_restart_although_the_state_cannot_be_written() 
     let kept = std::fs::read(&ledger).unwrap();
     std::fs::remove_file(&ledger).unwrap();
     std::fs::create_dir(&ledger).unwrap();
-    world.shared.state().data_written = false;
+    world.shared.state().is_saved = false;
     world.engine.exit(&id, 1);
     world.settle().await;
     assert!(matches!(world.only().1, ContainerPhase::Running { .. }));
@@ -746,13 +746,13 @@ async fn a_rejected_clone_leaves_the_mesh_and_starts_nothing() {
     keepers.spawn("network", OnError::Log, keeper);
     assert_eq!(meshes.recv().await, Some(true));
     for (away, containers) in [(true, 0), (false, 1)] {
-        world.shared.turn_away(away);
-        let looked = async {
+        world.shared.set_duplicate(away);
+        let next_pass = async {
             while world.shared.state().network.as_ref().is_none_or(|(_, found)| found.is_empty() == away) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(30), looked).await.expect("its keeper looks again");
+        tokio::time::timeout(Duration::from_secs(30), next_pass).await.expect("its keeper looks again");
         let last = std::iter::from_fn(|| meshes.try_recv().ok()).last();
         assert_eq!(last, Some(!away));
         world.settle().await;
@@ -766,8 +766,8 @@ async fn a_rejected_clone_leaves_the_mesh_and_starts_nothing() {
 async fn a_plan_with_an_unchanged_network_does_not_wake_the_network_task() {
     let world = World::new();
     let rung = async || {
-        let bell = world.shared.network_wake.notified();
-        tokio::time::timeout(Duration::from_millis(20), bell).await.is_ok()
+        let notification = world.shared.network_wake.notified();
+        tokio::time::timeout(Duration::from_millis(20), notification).await.is_ok()
     };
     world.accept(1, Vec::new()).await;
     assert!(rung().await, "it was never set up");

@@ -15,14 +15,14 @@ use crate::container::image_names::listed;
 /// Maximum number of queued offers. The coordinator repeats those that are dropped.
 const OFFERS_MAX: usize = 16;
 /// How long the leader's status stays valid. Every heartbeat acknowledgement repeats it.
-const HEARD: Duration = Duration::from_secs(5);
-/// So old its list of images may be: it comes at least once a minute, and with the first beat of each session.
+const STATUS_VALID_FOR: Duration = Duration::from_secs(5);
+/// How long its list of images stays valid. It comes at least once a minute, and with the first heartbeat of each session.
 const LISTED: Duration = Duration::from_secs(300);
 /// A pull without progress for this long is stalled. It continues, but the leader also arranges a copy.
 const STALLED: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-struct Papers {
+struct Inner {
     offers: BTreeMap<String, ImageOffer>,
     /// When the leader last responded.
     heard: Option<Instant>,
@@ -39,9 +39,9 @@ struct Papers {
 
 #[derive(Default)]
 pub struct ImageMailbox {
-    papers: Mutex<Papers>,
+    inner: Mutex<Inner>,
     /// Wakes the image manager.
-    pub bell: Notify,
+    pub manager_wake: Notify,
     /// An image has been removed since the last check.
     pub removed: AtomicBool,
     /// Notified when a pinned image may be missing, or may have arrived.
@@ -51,8 +51,8 @@ pub struct ImageMailbox {
 }
 
 impl ImageMailbox {
-    fn papers(&self) -> MutexGuard<'_, Papers> {
-        self.papers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn inner(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Queues an offer from the leader, unless it is invalid or the queue is full.
@@ -62,126 +62,126 @@ impl ImageMailbox {
             && (1..=IMAGE_NAMES_MAX).contains(&offer.names.len())
             && offer.ids.len() <= 2 * IMAGE_NAMES_MAX
             && offer.names.iter().chain(&offer.ids).all(|text| is_image_name(text));
-        let mut papers = self.papers();
-        if !within || papers.offers.len() >= OFFERS_MAX {
+        let mut inner = self.inner();
+        if !within || inner.offers.len() >= OFFERS_MAX {
             return;
         }
         // Archives from other tools may spell the same reference differently.
         offer.names = offer.names.iter().map(|name| listed(name)).collect();
-        papers.offers.insert(offer.sha256.clone(), offer);
-        drop(papers);
-        self.bell.notify_one();
+        inner.offers.insert(offer.sha256.clone(), offer);
+        drop(inner);
+        self.manager_wake.notify_one();
     }
 
     /// The next offer.
     #[must_use]
     pub fn next(&self) -> Option<ImageOffer> {
-        self.papers().offers.pop_first().map(|(_, offer)| offer)
+        self.inner().offers.pop_first().map(|(_, offer)| offer)
     }
 
     /// Drops an offer that was repeated while it was being handled.
     pub fn withdraw(&self, sha256: &str) {
-        self.papers().offers.remove(sha256);
+        self.inner().offers.remove(sha256);
     }
 
     /// Records the progress of a missing image; returns whether it changed.
     #[must_use]
     pub fn set_progress(&self, tag: &str, text: String) -> bool {
-        self.papers().progress.insert(tag.to_owned(), text.clone()) != Some(text)
+        self.inner().progress.insert(tag.to_owned(), text.clone()) != Some(text)
     }
 
     /// Forgets the progress of images that are no longer missing.
     pub fn keep_progress(&self, is_missing: impl Fn(&str) -> bool) {
-        let mut papers = self.papers();
-        papers.progress.retain(|tag, _| is_missing(tag));
-        papers.pulls.retain(|tag, _| is_missing(tag));
+        let mut inner = self.inner();
+        inner.progress.retain(|tag, _| is_missing(tag));
+        inner.pulls.retain(|tag, _| is_missing(tag));
     }
 
     /// An image has to be pulled. Its wait for a turn counts as time without progress.
     pub fn expect_pull(&self, tag: &str) {
-        self.papers().pulls.entry(tag.to_owned()).or_insert_with(|| Some(Instant::now()));
+        self.inner().pulls.entry(tag.to_owned()).or_insert_with(|| Some(Instant::now()));
     }
 
     /// Whether the image is still missing and planned.
     #[must_use]
     pub fn expects_pull(&self, tag: &str) -> bool {
-        self.papers().pulls.contains_key(tag)
+        self.inner().pulls.contains_key(tag)
     }
 
     /// Records progress, which does not undo an earlier failure.
     pub fn pull_advanced(&self, tag: &str) {
-        if let Some(Some(last)) = self.papers().pulls.get_mut(tag) {
+        if let Some(Some(last)) = self.inner().pulls.get_mut(tag) {
             *last = Instant::now();
         }
     }
 
     /// Records a failure.
     pub fn pull_failed(&self, tag: &str) {
-        self.papers().pulls.insert(tag.to_owned(), None);
+        self.inner().pulls.insert(tag.to_owned(), None);
     }
 
     /// The local tags whose pull has failed or makes no progress.
     #[must_use]
     pub fn stalled(&self) -> BTreeSet<String> {
-        let papers = self.papers();
-        let stalled = papers.pulls.iter().filter(|(_, last)| last.is_none_or(|at| at.elapsed() >= STALLED));
+        let inner = self.inner();
+        let stalled = inner.pulls.iter().filter(|(_, last)| last.is_none_or(|at| at.elapsed() >= STALLED));
         stalled.map(|(tag, _)| tag.clone()).collect()
     }
 
     /// The progress of missing images, by local tag.
     #[must_use]
     pub fn progress(&self) -> BTreeMap<String, String> {
-        self.papers().progress.clone()
+        self.inner().progress.clone()
     }
 
     /// Records the leader's status. `quiet` means that no operation is running.
-    pub fn leader_says(&self, quiet: bool) {
-        let mut papers = self.papers();
-        (papers.heard, papers.quiet) = (Some(Instant::now()), quiet);
+    pub fn set_quiet(&self, quiet: bool) {
+        let mut inner = self.inner();
+        (inner.heard, inner.quiet) = (Some(Instant::now()), quiet);
     }
 
     /// Records the images that any host of the platform needs. An empty list means that the leader sent none this time.
-    pub fn leader_needs(&self, images: Vec<String>) {
+    pub fn set_needed(&self, images: Vec<String>) {
         if !images.is_empty() {
-            let mut papers = self.papers();
-            papers.needed = images;
-            papers.listed = Some(Instant::now());
+            let mut inner = self.inner();
+            inner.needed = images;
+            inner.listed = Some(Instant::now());
         }
     }
 
     /// The leader's latest list.
     #[must_use]
     pub fn needed(&self) -> Vec<String> {
-        self.papers().needed.clone()
+        self.inner().needed.clone()
     }
 
     /// Whether no operation is open.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
-        self.papers().quiet
+        self.inner().quiet
     }
 
     /// Whether the leader responds, and its list is recent enough to remove images by it.
     #[must_use]
     pub fn is_informed(&self) -> bool {
-        let papers = self.papers();
-        let listed = papers.listed.is_some_and(|at| at.elapsed() < LISTED);
-        listed && papers.heard.is_some_and(|at| at.elapsed() < HEARD)
+        let inner = self.inner();
+        let listed = inner.listed.is_some_and(|at| at.elapsed() < LISTED);
+        listed && inner.heard.is_some_and(|at| at.elapsed() < STATUS_VALID_FOR)
     }
 
     /// Records the images on this host. Returns whether they changed.
     #[must_use]
     pub fn hold(&self, held: Vec<HeldImage>) -> bool {
-        let mut papers = self.papers();
-        let news = papers.held.as_ref() != Some(&held);
-        papers.held = Some(held);
+        let mut inner = self.inner();
+        let news = inner.held.as_ref() != Some(&held);
+        inner.held = Some(held);
         news
     }
 
     /// The images on this host; `None` before the first inventory.
     #[must_use]
     pub fn held(&self) -> Option<Vec<HeldImage>> {
-        self.papers().held.clone()
+        self.inner().held.clone()
     }
 }
 
@@ -195,29 +195,29 @@ mod tests {
     }
 
     #[test]
-    fn an_offer_beyond_the_limits_is_not_believed() {
-        let (desk, digest) = (ImageMailbox::default(), "a0".repeat(32));
-        desk.offer(offer("../../etc/passwd"));
-        desk.offer(ImageOffer { size: IMAGE_MAX + 1, ..offer(&digest) });
-        desk.offer(ImageOffer { names: vec!["../../containers".to_owned()], ..offer(&digest) });
-        desk.offer(ImageOffer { names: Vec::new(), ..offer(&digest) });
-        assert!(desk.next().is_none());
-        desk.offer(offer(&digest));
-        desk.offer(ImageOffer { ready: false, ..offer(&digest) });
-        assert!(!desk.next().unwrap().ready, "the newest word counts");
-        assert!(desk.next().is_none());
+    fn an_invalid_offer_is_ignored() {
+        let (mailbox, digest) = (ImageMailbox::default(), "a0".repeat(32));
+        mailbox.offer(offer("../../etc/passwd"));
+        mailbox.offer(ImageOffer { size: IMAGE_MAX + 1, ..offer(&digest) });
+        mailbox.offer(ImageOffer { names: vec!["../../containers".to_owned()], ..offer(&digest) });
+        mailbox.offer(ImageOffer { names: Vec::new(), ..offer(&digest) });
+        assert!(mailbox.next().is_none());
+        mailbox.offer(offer(&digest));
+        mailbox.offer(ImageOffer { ready: false, ..offer(&digest) });
+        assert!(!mailbox.next().unwrap().ready, "the newest word counts");
+        assert!(mailbox.next().is_none());
     }
 
     #[test]
     fn removal_needs_the_leaders_list() {
-        let desk = ImageMailbox::default();
-        assert!(!desk.is_informed());
-        desk.leader_says(true);
-        desk.leader_needs(Vec::new());
-        assert!(!desk.is_informed(), "what other hosts need is not known yet");
-        desk.leader_needs(vec!["app:1".to_owned()]);
-        assert!(desk.is_informed());
-        desk.leader_says(false);
-        assert!(desk.is_informed() && !desk.is_quiet());
+        let mailbox = ImageMailbox::default();
+        assert!(!mailbox.is_informed());
+        mailbox.set_quiet(true);
+        mailbox.set_needed(Vec::new());
+        assert!(!mailbox.is_informed(), "what other hosts need is not known yet");
+        mailbox.set_needed(vec!["app:1".to_owned()]);
+        assert!(mailbox.is_informed());
+        mailbox.set_quiet(false);
+        assert!(mailbox.is_informed() && !mailbox.is_quiet());
     }
 }

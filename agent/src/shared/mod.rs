@@ -49,7 +49,7 @@ use crate::shared::peers::Peers;
 use crate::shared::span_recorder::Recorder;
 use crate::shared::target::Target;
 use crate::state::bundle;
-use crate::state::faults::{self, FaultKind, LASTS_MAX};
+use crate::state::faults::{self, FAULT_DURATION_MAX, FaultKind};
 use crate::state::persistent::{Accepted, PlanRefused};
 use crate::state::secrets::{SecretStore, SecretsError};
 use crate::state::store::Store;
@@ -60,7 +60,7 @@ use crate::storage::volumes::Volumes;
 const CONDITIONS_MAX: usize = 100;
 
 /// Interval of the check whether a drill suspends this agent's session.
-const SILENCE_LOOK: Duration = Duration::from_millis(100);
+const SILENCE_POLL: Duration = Duration::from_millis(100);
 
 /// The agent counts as connected for so long after an acknowledged heartbeat.
 const CONNECTED_FOR: Millis = Millis::seconds(3);
@@ -78,12 +78,12 @@ pub enum UpdateError {
 
 /// The wall time at startup plus the monotonic time since, so that setting the system clock moves no deadline.
 #[derive(Debug)]
-pub struct Steady {
+pub struct SteadyClock {
     clock: SharedClock,
     offset_ms: u64,
 }
 
-impl Steady {
+impl SteadyClock {
     #[must_use]
     pub fn new(clock: SharedClock) -> Self {
         let offset_ms = clock.now_ms().saturating_sub(Millis::from(clock.monotonic()).0);
@@ -140,11 +140,11 @@ pub struct State {
     /// it shows as stopped may be running, and vice versa.
     pub turns: u64,
     /// The value of `turns` when the last complete listing started. `None` until one succeeds, and after a failure.
-    pub looked: Option<u64>,
+    pub listed_at_turn: Option<u64>,
     /// The value of `turns` when each member's last step ended. Its state is unknown until a later listing.
     pub acted: BTreeMap<MemberId, u64>,
     /// False while a change to the persistent state still has to be saved.
-    pub data_written: bool,
+    pub is_saved: bool,
 }
 
 /// The state and resources that the agent's tasks share.
@@ -159,7 +159,7 @@ pub struct Shared {
     pub files: Files,
     /// Data directories.
     pub volumes: Volumes,
-    pub clock: Steady,
+    pub clock: SteadyClock,
     /// Wakes the worker.
     pub wake: Notify,
     /// Notified when a network may have been removed, or the plan changes the network.
@@ -182,7 +182,7 @@ pub struct Shared {
     /// Whether the firewall rejects connections to a stopped member that releases its role.
     pub refuse_gone: AtomicBool,
     /// Whether the leader rejects this machine because another one holds a session with the same key.
-    pub turned_away: watch::Sender<bool>,
+    pub is_duplicate: watch::Sender<bool>,
     /// The host plan, for tasks that wait for the next one.
     pub plans: watch::Sender<Option<Arc<HostPlan>>>,
     /// When the leader last acknowledged a heartbeat, by [`Self::clock`].
@@ -209,8 +209,8 @@ pub struct Ours {
 
 impl State {
     /// Members for which the last listing may be stale, because a step ended after it started.
-    pub fn unsure(&self) -> impl Iterator<Item = MemberId> + '_ {
-        let late = |(_, turn): &(&MemberId, &u64)| self.looked.is_none_or(|looked| looked < **turn);
+    pub fn stale_members(&self) -> impl Iterator<Item = MemberId> + '_ {
+        let late = |(_, turn): &(&MemberId, &u64)| self.listed_at_turn.is_none_or(|listed| listed < **turn);
         self.acted.iter().filter(late).map(|(member, _)| *member)
     }
 
@@ -247,7 +247,7 @@ impl Shared {
     ) -> anyhow::Result<Arc<Self>> {
         let store = Store::new(state);
         let secret_store = SecretStore::open(state)?;
-        let clock = Steady::new(clock);
+        let clock = SteadyClock::new(clock);
         let mut host = Host { ledger: store.load()?, ..Host::default() };
         host.ledger.resume(clock.now());
         resume_faults(&mut host, clock.now());
@@ -282,9 +282,9 @@ impl Shared {
             tasks_under_way: BTreeSet::new(),
             starting: BTreeMap::new(),
             turns: 0,
-            looked: None,
+            listed_at_turn: None,
             acted: BTreeMap::new(),
-            data_written: written.is_ok(),
+            is_saved: written.is_ok(),
         };
         Ok(Arc::new(Self {
             host: ours.host,
@@ -305,7 +305,7 @@ impl Shared {
             traces: Recorder::default(),
             changed: Notify::new(),
             refuse_gone: AtomicBool::new(false),
-            turned_away: watch::Sender::new(false),
+            is_duplicate: watch::Sender::new(false),
             plans,
             acknowledged: AtomicU64::new(0),
             dir: state.to_owned(),
@@ -355,7 +355,7 @@ impl Shared {
             if is_quiet {
                 plans.changed().await.ok();
             } else {
-                tokio::time::sleep(SILENCE_LOOK).await;
+                tokio::time::sleep(SILENCE_POLL).await;
             }
         }
     }
@@ -375,8 +375,8 @@ impl Shared {
     }
 
     /// Records whether the leader rejects this machine as a duplicate. Only a change wakes the subscribers.
-    pub fn turn_away(&self, away: bool) {
-        self.turned_away.send_if_modified(|known| std::mem::replace(known, away) != away);
+    pub fn set_duplicate(&self, value: bool) {
+        self.is_duplicate.send_if_modified(|known| std::mem::replace(known, value) != value);
     }
 
     /// Locks the tracker of down hosts. The guard must not be held across an await.
@@ -385,9 +385,9 @@ impl Shared {
     }
 
     /// Records which other hosts are down and which addresses are fenced, according to the leader.
-    pub fn tell_down(&self, down: Vec<DownHost>, fenced: BTreeSet<Ipv4Addr>) {
+    pub fn set_down_hosts(&self, down: Vec<DownHost>, fenced: BTreeSet<Ipv4Addr>) {
         self.resets().fence(fenced);
-        self.resets().tell(down, self.clock.now());
+        self.resets().set_down(down, self.clock.now());
         self.down_wake.notify_one();
     }
 
@@ -508,7 +508,7 @@ impl Shared {
         let changed = self.state().host.data_seen(member, with_data);
         if changed && let Err(error) = self.persist().await {
             tracing::error!(error, "cannot write the agent state");
-            self.state().data_written = false;
+            self.state().is_saved = false;
         }
     }
 
@@ -572,14 +572,14 @@ impl Shared {
         let state = self.state();
         // A stale listing can show a started member as stopped, and before the first listing all members appear absent. The
         // coordinator would take either as a confirmed stop.
-        let busy = state.host.busy.iter().copied().chain(state.unsure()).collect();
+        let busy = state.host.busy.iter().copied().chain(state.stale_members()).collect();
         let facts = Facts { busy: &busy, ..state.host.facts(&state.gates) };
         let probes = |member: MemberId| -> Vec<ProbeResult> {
             let of_member = state.probes.iter().filter(|((of, _), _)| *of == member);
             of_member.map(|(_, result)| result.clone()).collect()
         };
-        let looked = state.engine.answering && state.looked.is_some();
-        let seen = looked.then_some(state.seen.as_slice());
+        let is_listed = state.engine.answering && state.listed_at_turn.is_some();
+        let seen = is_listed.then_some(state.seen.as_slice());
         // Member ids are specific to a platform, so those of a former one are reported only as a condition.
         let ours = state.host.plan().filter(|plan| plan.platform == self.platform);
         let members = ours.map(|plan| status(plan, seen, &facts, &state.steps, &probes));
@@ -590,7 +590,7 @@ impl Shared {
             boot: self.boot.clone(),
             generation: ours.map(|plan| plan.generation).unwrap_or_default(),
             // A responsive Docker with an empty list would mean that all members are gone.
-            engine: EngineStatus { answering: looked, ..state.engine.clone() },
+            engine: EngineStatus { answering: is_listed, ..state.engine.clone() },
             facts: state.facts.clone(),
             members: members.unwrap_or_default(),
             answers: state.host.ledger.answers(),
@@ -617,13 +617,13 @@ fn found_members(plan: &HostPlan) -> Condition {
 
 /// Restores the previous run's faults before any member starts. Their end is capped, because the clock may have been set.
 fn resume_faults(host: &mut Host, now: Timestamp) {
-    let latest = now.after(LASTS_MAX);
+    let latest = now.after(FAULT_DURATION_MAX);
     for fault in &mut host.ledger.faults {
         fault.until = fault.until.min(latest);
     }
-    let dark =
+    let power_loss_ends =
         host.ledger.faults.iter().filter(|fault| fault.what == FaultKind::Dark).map(|fault| fault.until);
-    if let Some(until) = dark.max().filter(|until| *until > now) {
+    if let Some(until) = power_loss_ends.max().filter(|until| *until > now) {
         host.hold_all(until);
     }
 }

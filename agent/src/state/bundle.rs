@@ -76,7 +76,7 @@ mod tests {
     use crate::state::identity_dir::Record;
 
     #[test]
-    fn a_bundle_holds_what_the_host_knows_and_is_for_root_alone() {
+    fn a_bundle_holds_the_hosts_state_and_is_private() {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("agent");
         let out = dir.path().join("bundle");

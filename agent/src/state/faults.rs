@@ -7,7 +7,7 @@ use muster_model::time::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The maximum duration of a fault, regardless of the request and of clock changes.
-pub const LASTS_MAX: Millis = Millis(600_000);
+pub const FAULT_DURATION_MAX: Millis = Millis(600_000);
 
 /// A fault that has not been reverted yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ mod tests {
         ActiveFault { since: Timestamp(5_000), until: Timestamp(35_000), what: FaultKind::Dark };
 
     #[test]
-    fn a_dark_host_is_silent_from_its_beginning_to_its_end() {
+    fn an_emulated_power_loss_suspends_the_session_for_its_duration() {
         let silent = [4_999, 5_000, 34_999, 35_000].map(|now| DARK.silences(Timestamp(now), &[]));
         assert_eq!(silent, [false, true, true, false]);
         let frozen = ActiveFault { what: FaultKind::Frozen { switch: PathBuf::new() }, ..DARK };
@@ -70,7 +70,7 @@ mod tests {
 
     /// On a busy host the kills can outlast a fixed delay, and the drill would never receive the result.
     #[test]
-    fn it_speaks_until_its_answer_has_arrived() {
+    fn the_session_continues_until_the_result_is_delivered() {
         let task = |what| Task { id: TaskId(1), member: MemberId(1), guard: None, what, timeout_ms: 30_000 };
         assert!(!DARK.silences(Timestamp(20_000), &[task(TaskKind::KillHost { for_ms: 30_000 })]));
         assert!(DARK.silences(Timestamp(20_000), &[task(TaskKind::Kill { hold_ms: 0 })]));

@@ -104,10 +104,10 @@ impl IdentityDir {
         Ok(record)
     }
 
-    /// Creates the directory atomically. An existing one is kept as `identity.before`.
+    /// Builds the directory under a temporary name, then renames it. An existing one is kept as `identity.before`.
     ///
     /// # Errors
-    /// It cannot be written; then nothing has changed.
+    /// It cannot be written or renamed.
     pub fn create(
         &self,
         key: &NodeKey,
@@ -174,7 +174,7 @@ impl IdentityDir {
 
 impl Link {
     /// Records which CAs the leader trusts.
-    pub fn ca_says(&self, mark: &str) {
+    pub fn set_leader_ca(&self, mark: &str) {
         let mut known = self.ca.lock().unwrap_or_else(PoisonError::into_inner);
         if *known != mark {
             mark.clone_into(&mut known);

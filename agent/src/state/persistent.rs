@@ -69,19 +69,13 @@ pub enum PlanRefused {
     OtherHost(HostId),
     /// The plan is from another platform.
     #[error("plan is for platform {theirs}, but this host belongs to {ours}")]
-    OtherPlatform {
-        ours: String,
-        theirs: String,
-    },
+    OtherPlatform { ours: String, theirs: String },
     /// Members of the former platform run here. They are not stopped, and nothing may start beside them.
     #[error("this host still runs members of platform {0}, so it rejects plans from another platform")]
     Found(String),
     /// The plan is older than the current one.
     #[error("plan {offered} is older than {present}")]
-    Older {
-        offered: Generation,
-        present: Generation,
-    },
+    Older { offered: Generation, present: Generation },
     /// The same generation has different content: two coordinators act as leader, or one is faulty.
     #[error("plan {0} was received twice with different content")]
     OtherContent(Generation),
@@ -235,11 +229,11 @@ fn add_missing(offered: &mut HostPlan, present: &HostPlan) {
             }
         }
     }
-    add_ways(network, before);
+    keep_mesh_peers(network, before);
 }
 
 /// Keeps the previous mesh peers and their blocks, except reassigned blocks: a block can be routed to only one host.
-fn add_ways(network: &mut HostNetwork, before: &HostNetwork) {
+fn keep_mesh_peers(network: &mut HostNetwork, before: &HostNetwork) {
     let Some(old) = &before.mesh else { return };
     let Some(mesh) = &mut network.mesh else {
         network.mesh = Some(old.clone());
@@ -306,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_that_may_only_add_leaves_what_it_does_not_name() {
+    fn an_additive_plan_keeps_what_it_omits() {
         let of = |incarnation, counter, additive_only, members: Vec<MemberPlan>| HostPlan {
             additive_only,
             members,
@@ -368,7 +362,7 @@ mod tests {
 
     /// Coordinators that were upgraded first send fields that the older agent dropped.
     #[test]
-    fn a_newer_program_takes_its_present_plan_once_more_as_a_whole() {
+    fn an_upgraded_agent_accepts_the_same_generation_once_more() {
         let mut ledger = PersistentState::default();
         ledger.accept(plan(1, 5), &host(), "p").unwrap();
         let whole = HostPlan { discard: vec![MemberId(3)], ..plan(1, 5) };
@@ -382,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_the_platform_before_let_no_other_plan_in() {
+    fn members_of_the_former_platform_block_new_plans() {
         let of = |platform: &str, counter, members: Vec<MemberPlan>| {
             let platform = platform.to_owned();
             HostPlan { platform, members, ..plan(1, counter) }
@@ -403,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_begun_once_and_its_answer_lives_as_long_as_it_is_asked_for() {
+    fn a_task_starts_once_and_its_result_is_kept_while_planned() {
         let mut ledger = PersistentState::default();
         let mut asking = plan(1, 1);
         asking.tasks.push(task(7));

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_older_keepsake_never_replaces_a_newer_one() {
+    fn an_older_recovery_copy_never_replaces_a_newer_one() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::new(dir.path());
         let of = |incarnation, index| Kept { incarnation, index, body: format!("{incarnation}.{index}") };

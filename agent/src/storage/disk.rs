@@ -11,7 +11,7 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 const PRESSURE_PERCENT: u64 = 80;
 const AMPLE_BYTES: u64 = 10 << 30;
 /// The usage at which a condition is reported.
-const TOLD_PERCENT: u64 = 85;
+const WARN_PERCENT: u64 = 85;
 /// The usage at which no new member starts.
 const FULL_PERCENT: u64 = 95;
 const BALLAST_BYTES: u64 = 64 << 20;
@@ -51,7 +51,7 @@ impl Fill {
     /// Whether unused images should make room.
     #[must_use]
     pub fn is_under_pressure(self) -> bool {
-        let limit = if self.free < AMPLE_BYTES { PRESSURE_PERCENT } else { TOLD_PERCENT };
+        let limit = if self.free < AMPLE_BYTES { PRESSURE_PERCENT } else { WARN_PERCENT };
         self.used_percent() >= limit || self.inodes_percent >= PRESSURE_PERCENT
     }
 
@@ -73,11 +73,11 @@ impl Disk {
     ///
     /// # Errors
     /// `statvfs` failed.
-    pub fn look(&self) -> Result<Fill, String> {
+    pub fn maintain(&self) -> Result<Fill, String> {
         let fill = self.fill()?;
         if fill.full() {
             std::fs::remove_file(&self.ballast).ok();
-        } else if fill.used_percent() < TOLD_PERCENT
+        } else if fill.used_percent() < WARN_PERCENT
             && fill.free > 4 * BALLAST_BYTES
             && !self.ballast.exists()
         {
@@ -133,9 +133,9 @@ impl Disk {
                 FULL_PERCENT,
                 "the reserved space was released, and no new member starts here until space is freed",
             ),
-            TOLD_PERCENT.. => (
+            WARN_PERCENT.. => (
                 DISK_NEARLY_FULL,
-                TOLD_PERCENT,
+                WARN_PERCENT,
                 "no new member is placed here, and above 95 % none is started",
             ),
             _ => return None,
@@ -179,12 +179,12 @@ mod tests {
     }
 
     #[test]
-    fn ballast_is_taken_up_where_there_is_room() {
+    fn ballast_is_allocated_when_there_is_space() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::new(dir.path());
-        let fill = disk.look().unwrap();
+        let fill = disk.maintain().unwrap();
         assert_eq!(fill.owed, BALLAST_BYTES);
-        let room = fill.used_percent() < TOLD_PERCENT && fill.free > 4 * BALLAST_BYTES;
+        let room = fill.used_percent() < WARN_PERCENT && fill.free > 4 * BALLAST_BYTES;
         assert_eq!(disk.ballast.exists(), room);
     }
 }

@@ -171,7 +171,7 @@ impl Files {
     /// later get the same values as its first process.
     ///
     /// # Errors
-    /// A secret is missing, a variable is invalid, or the system refuses.
+    /// A secret is missing, a variable is invalid, or the file system returns an error.
     pub fn write_variables(
         &self,
         member: &MemberPlan,

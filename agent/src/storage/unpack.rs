@@ -20,7 +20,7 @@ const INSIDE: ResolveFlags = ResolveFlags::BENEATH.union(ResolveFlags::NO_SYMLIN
 /// Unpacks into the empty directory `target`, which takes the attributes of the entry `./`, and flushes it to disk.
 ///
 /// # Errors
-/// The archive is damaged or has an entry outside the directory, or the system refuses.
+/// The archive is damaged or has an entry outside the directory, or the file system returns an error.
 pub fn unpack(archive: impl Read, target: &Path) -> io::Result<()> {
     let root = OwnedFd::from(File::open(target)?);
     for entry in Archive::new(archive).entries()? {

@@ -56,7 +56,7 @@ pub struct Expected {
 
 /// Checks a data directory against what is expected of it.
 #[must_use]
-pub fn judge(expected: &Expected, found: &Found) -> Verdict {
+pub fn check_volume(expected: &Expected, found: &Found) -> Verdict {
     let lost = |what: &str| {
         Verdict::Lost(format!("{what} for volume {} of {}", expected.marker.volume, expected.marker.slot))
     };
@@ -102,21 +102,21 @@ mod tests {
     fn an_application_may_clear_its_volume_and_not_lose_it() {
         let app = Expected { may_be_empty: true, ..expected(true) };
         let empty = Found::Marked { marker: app.marker.clone(), empty: true };
-        assert_eq!(judge(&app, &empty), Verdict::Use);
-        assert!(matches!(judge(&app, &Found::Nothing), Verdict::Lost(_)));
-        assert!(matches!(judge(&app, &Found::NoDirectory), Verdict::Lost(_)));
+        assert_eq!(check_volume(&app, &empty), Verdict::Use);
+        assert!(matches!(check_volume(&app, &Found::Nothing), Verdict::Lost(_)));
+        assert!(matches!(check_volume(&app, &Found::NoDirectory), Verdict::Lost(_)));
     }
 
     #[test]
     fn a_new_member_gets_a_directory_and_one_with_data_never_a_second() {
-        assert_eq!(judge(&expected(false), &Found::Nothing), Verdict::Make);
+        assert_eq!(check_volume(&expected(false), &Found::Nothing), Verdict::Make);
         let known = expected(true);
         let empty = Found::Marked { marker: known.marker.clone(), empty: true };
         for found in [Found::Nothing, Found::NoMarker, Found::NoDirectory, empty] {
-            assert!(matches!(judge(&known, &found), Verdict::Lost(_)), "{found:?}");
+            assert!(matches!(check_volume(&known, &found), Verdict::Lost(_)), "{found:?}");
         }
         let full = Found::Marked { marker: known.marker.clone(), empty: false };
-        assert_eq!(judge(&known, &full), Verdict::Use);
+        assert_eq!(check_volume(&known, &full), Verdict::Use);
     }
 
     #[test]
@@ -127,9 +127,9 @@ mod tests {
         for change in change {
             let mut marker = mine.marker.clone();
             change(&mut marker);
-            assert!(matches!(judge(&mine, &Found::Marked { marker, empty: true }), Verdict::Lost(_)));
+            assert!(matches!(check_volume(&mine, &Found::Marked { marker, empty: true }), Verdict::Lost(_)));
         }
-        assert!(matches!(judge(&mine, &Found::NoMarker), Verdict::Lost(_)));
+        assert!(matches!(check_volume(&mine, &Found::NoMarker), Verdict::Lost(_)));
     }
 
     #[test]
@@ -137,6 +137,6 @@ mod tests {
         let mut mine = expected(true);
         mine.marker.system_id = Some("1".to_owned());
         let marker = Marker { system_id: Some("2".to_owned()), ..mine.marker.clone() };
-        assert!(matches!(judge(&mine, &Found::Marked { marker, empty: false }), Verdict::Lost(_)));
+        assert!(matches!(check_volume(&mine, &Found::Marked { marker, empty: false }), Verdict::Lost(_)));
     }
 }

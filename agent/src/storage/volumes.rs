@@ -24,7 +24,7 @@ use crate::container::profile::data_dir;
 use crate::container::user::can_switch;
 use crate::storage::copy::store::COPIES;
 use crate::storage::known_volumes::KnownVolumes;
-use crate::storage::volume_check::{Expected, Found, Marker, Verdict, judge};
+use crate::storage::volume_check::{Expected, Found, Marker, Verdict, check_volume};
 
 pub(super) const MARKER: &str = "marker.json";
 /// Below the agent's state directory.
@@ -94,11 +94,11 @@ impl Volumes {
     pub fn check(&self, plan: &HostPlan, member: &MemberPlan, known: Option<&KnownVolumes>) -> Checked {
         let mut checked = Checked::default();
         for volume in &member.rendered.volumes {
-            let found = self.look(member.member, &volume.name);
+            let found = self.inspect(member.member, &volume.name);
             if matches!(found, Found::Marked { empty: false, .. }) {
                 checked.with_data.insert(volume.name.clone());
             }
-            if let Verdict::Lost(what) = judge(&expected(plan, member, volume, known), &found) {
+            if let Verdict::Lost(what) = check_volume(&expected(plan, member, volume, known), &found) {
                 checked.lost.get_or_insert(what);
             }
         }
@@ -153,7 +153,7 @@ impl Volumes {
     ) -> Result<(), String> {
         for volume in &member.rendered.volumes {
             let expected = expected(plan, member, volume, known);
-            match judge(&expected, &self.look(member.member, &volume.name)) {
+            match check_volume(&expected, &self.inspect(member.member, &volume.name)) {
                 Verdict::Lost(what) => return Err(what),
                 Verdict::Use => {}
                 Verdict::Make => {
@@ -176,7 +176,7 @@ impl Volumes {
     /// A marker cannot be written.
     pub fn set_system_id(&self, member: MemberId, known: &KnownVolumes, id: &str) -> Result<(), String> {
         for volume in &known.made {
-            if let Found::Marked { mut marker, .. } = self.look(member, volume)
+            if let Found::Marked { mut marker, .. } = self.inspect(member, volume)
                 && marker.system_id.as_deref() != Some(id)
             {
                 marker.system_id = Some(id.to_owned());
@@ -190,7 +190,7 @@ impl Volumes {
     ///
     /// # Errors
     /// The rename failed, for example because of a mount point.
-    pub fn put_aside(&self, member: MemberId, now: Timestamp) -> Result<(), String> {
+    pub fn move_to_quarantine(&self, member: MemberId, now: Timestamp) -> Result<(), String> {
         self.rename(member, &self.quarantine.join(format!("{member}-{}", now.0)))
     }
 
@@ -206,11 +206,11 @@ impl Volumes {
     /// Quarantines the directories of all members.
     ///
     /// # Errors
-    /// As with [`Self::put_aside`].
-    pub fn put_all_aside(&self, now: Timestamp) -> Result<(), String> {
+    /// As with [`Self::move_to_quarantine`].
+    pub fn move_all_to_quarantine(&self, now: Timestamp) -> Result<(), String> {
         for entry in fs::read_dir(&self.members).map_err(|error| error.to_string())?.flatten() {
             if let Some(number) = entry.file_name().to_str().and_then(|name| name.parse().ok()) {
-                self.put_aside(MemberId(number), now)?;
+                self.move_to_quarantine(MemberId(number), now)?;
             }
         }
         Ok(())
@@ -253,7 +253,7 @@ impl Volumes {
         Ok(String::from_utf8_lossy(&content).into_owned())
     }
 
-    fn look(&self, member: MemberId, volume: &Name) -> Found {
+    fn inspect(&self, member: MemberId, volume: &Name) -> Found {
         let root = self.of(member);
         let data = data_dir(&root, volume.as_str());
         let entries = fs::read_dir(&data);
@@ -375,10 +375,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_aside_is_kept() {
+    fn quarantined_data_is_kept() {
         let (dir, volumes, plan) = here();
         volumes.prepare(&plan, &plan.members[0], None).unwrap();
-        volumes.put_aside(MemberId(1), Timestamp(5)).unwrap();
+        volumes.move_to_quarantine(MemberId(1), Timestamp(5)).unwrap();
         assert!(dir.path().join("quarantine/1-5/data/data").exists());
         assert!(!volumes.of(MemberId(1)).exists());
     }
@@ -393,7 +393,7 @@ mod tests {
         assert_eq!(volumes.departed(&plan, &known, true), None, "it is getting its first volume");
         volumes.prepare(&plan, &new, None).unwrap();
         assert_eq!(volumes.departed(&plan, &known, false), None);
-        volumes.put_aside(new.member, Timestamp(5)).unwrap();
+        volumes.move_to_quarantine(new.member, Timestamp(5)).unwrap();
         assert!(volumes.departed(&plan, &new, false).unwrap().contains("1-5"));
         volumes.purge(&volumes.quarantined(&plan.platform)[0]).unwrap();
         assert!(volumes.departed(&plan, &known, false).unwrap().contains("no directory"));
@@ -401,7 +401,7 @@ mod tests {
 
     /// After an interrupted deletion, the member's directory is no longer at its original path.
     #[test]
-    fn what_was_begun_to_be_deleted_is_deleted_to_its_end() {
+    fn an_interrupted_deletion_is_completed() {
         let (dir, volumes, _) = here();
         let (left, kept) = (dir.path().join("quarantine/1.deleted"), dir.path().join("quarantine/2-5"));
         fs::create_dir(&kept).unwrap();
@@ -419,7 +419,7 @@ mod tests {
         volumes.prepare(&plan, &mine, None).unwrap();
         plan.platform = "another".to_owned();
         assert!(volumes.prepare(&plan, &mine, None).unwrap_err().contains("platform"));
-        volumes.put_all_aside(Timestamp(7)).unwrap();
+        volumes.move_all_to_quarantine(Timestamp(7)).unwrap();
         volumes.prepare(&plan, &mine, None).unwrap();
         assert!(dir.path().join("quarantine/1-7/data/data").exists());
     }

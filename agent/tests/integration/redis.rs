@@ -434,7 +434,7 @@ fn is_absent() -> bool {
 }
 
 #[tokio::test]
-async fn a_cluster_is_made_broken_and_mended() {
+async fn a_cluster_forms_and_recovers_from_failures() {
     if is_absent() {
         return;
     }
@@ -498,7 +498,7 @@ async fn a_cluster_is_made_broken_and_mended() {
 
 /// A replica that restarts after its primary is lost does not know the age of its data, and is never elected.
 #[tokio::test]
-async fn a_shard_whose_master_is_gone_for_good_is_taken_over_on_an_operators_word() {
+async fn a_shard_with_a_lost_primary_is_taken_over_after_confirmation() {
     if is_absent() {
         return;
     }
@@ -547,7 +547,7 @@ async fn an_agent_stops_a_member_only_while_another_one_of_its_shard_leads() {
 /// A primary migrated keys and was lost before replicating that. Its promoted replica still has them, in a hash slot that is
 /// migrating between two other nodes. Redis's own repair tool fails at the first duplicate key.
 #[tokio::test]
-async fn a_hash_slot_with_keys_at_three_masters_is_mended() {
+async fn a_hash_slot_with_keys_on_three_primaries_is_repaired() {
     if is_absent() {
         return;
     }

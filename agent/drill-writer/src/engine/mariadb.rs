@@ -52,7 +52,7 @@ impl Server {
         let (url, ca) = secured::take(&url, "ssl-ca");
         let url = url.trim_end_matches('?');
         let tls = match (mode.as_deref(), ca) {
-            (Some("VERIFY_IDENTITY"), Some(ca)) => Some(believing(ca)?),
+            (Some("VERIFY_IDENTITY"), Some(ca)) => Some(trusting(ca)?),
             (None, None) => None,
             _ => bail!("TLS requires both ssl-mode=VERIFY_IDENTITY and ssl-ca"),
         };
@@ -75,9 +75,9 @@ impl Server {
 }
 
 /// TLS options that trust only the CAs in this file. An empty file is rejected here, not at each connection.
-fn believing(ca: String) -> anyhow::Result<SslOpts> {
+fn trusting(ca: String) -> anyhow::Result<SslOpts> {
     let ca = PathBuf::from(ca);
-    secured::believing(&ca)?;
+    secured::trusting(&ca)?;
     Ok(SslOpts::default().with_root_certs(vec![ca.into()]).with_disable_built_in_roots(true))
 }
 
@@ -89,7 +89,7 @@ impl Engine for Server {
 
     async fn connect(&self) -> Result<Box<dyn Session>, String> {
         let ready = async {
-            let mut connection = Conn::new(self.options.clone()).await.map_err(|error| told(&error))?;
+            let mut connection = Conn::new(self.options.clone()).await.map_err(|error| error_text(&error))?;
             // Only if it is missing: DDL stalls the whole cluster.
             let result = match connection.query_drop("SELECT 1 FROM muster_drill LIMIT 0").await {
                 Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_TABLE => {
@@ -99,7 +99,7 @@ impl Engine for Server {
             };
             match result {
                 Err(mysql_async::Error::Server(error)) if error.code == READ_ONLY => {}
-                result => result.map_err(|error| told(&error))?,
+                result => result.map_err(|error| error_text(&error))?,
             }
             // A router may have a backend for writes but none for this read.
             let member = connection.query_first(MEMBER).await.ok().flatten();
@@ -127,7 +127,7 @@ impl Session for MariadbSession {
         let insert = self.connection.exec_drop(INSERT, (run, item.seq, &item.key, &item.value));
         match timeout(INSERT_TIMEOUT, insert).await {
             Err(_) => Outcome::Unknown(format!("no response within {INSERT_TIMEOUT:?}")),
-            Ok(Err(error)) => Outcome::Unknown(told(&error)),
+            Ok(Err(error)) => Outcome::Unknown(error_text(&error)),
             Ok(Ok(())) => match self.connection.affected_rows() {
                 1 => Outcome::Acked,
                 count => Outcome::Unknown(format!("{count} rows written")),
@@ -144,16 +144,16 @@ impl Session for MariadbSession {
             && matches!(&result, Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_TABLE)
         {
             let create = "CREATE TABLE IF NOT EXISTS muster_drill_load (slot INT PRIMARY KEY, value MEDIUMBLOB) ENGINE=InnoDB";
-            self.connection.query_drop(create).await.map_err(|error| told(&error))?;
+            self.connection.query_drop(create).await.map_err(|error| error_text(&error))?;
         }
-        result.map_err(|error| told(&error))
+        result.map_err(|error| error_text(&error))
     }
 
     async fn remove_scratch(&mut self) -> Result<(), String> {
         self.connection
             .query_drop("DROP TABLE IF EXISTS muster_drill_load")
             .await
-            .map_err(|error| told(&error))
+            .map_err(|error| error_text(&error))
     }
 
     async fn present(&mut self, run: &str, _items: &[Item]) -> Result<BTreeMap<u64, String>, String> {
@@ -161,12 +161,12 @@ impl Session for MariadbSession {
         let rows = timeout(READ_TIMEOUT, query)
             .await
             .map_err(|_| format!("read timed out after {READ_TIMEOUT:?}"))?;
-        Ok(rows.map_err(|error| told(&error))?.into_iter().collect())
+        Ok(rows.map_err(|error| error_text(&error))?.into_iter().collect())
     }
 }
 
 /// Formats an error as one short line.
-fn told(error: &mysql_async::Error) -> String {
+fn error_text(error: &mysql_async::Error) -> String {
     error.to_string().chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect()
 }
 

@@ -58,7 +58,7 @@ impl Server {
         let (url, mode) = secured::take(url, "sslmode");
         let (url, ca) = secured::take(&url, "sslrootcert");
         let tls = match (mode.as_deref(), ca) {
-            (Some("verify-full"), Some(ca)) => Some(secured::believing(Path::new(&ca))?),
+            (Some("verify-full"), Some(ca)) => Some(secured::trusting(Path::new(&ca))?),
             (None, None) => None,
             _ => anyhow::bail!("TLS requires both sslmode=verify-full and sslrootcert"),
         };
@@ -103,7 +103,7 @@ impl Engine for Server {
 
     async fn connect(&self) -> Result<Box<dyn Session>, String> {
         let ready = async {
-            let (client, connection) = self.dial().await.map_err(|error| told(&error))?;
+            let (client, connection) = self.dial().await.map_err(|error| error_text(&error))?;
             let mut wire = Wire { connection, warned: false };
             // Fails on a replica; there an insert fails too, and says why.
             let _ = wire.drive(client.batch_execute(TABLE)).await;
@@ -169,10 +169,10 @@ impl Wire {
                 message = poll_fn(|context| self.connection.poll(context)) => match message {
                     Some(Ok(AsyncMessage::Notice(notice))) => self.warned |= notice.message().contains(NOT_REPLICATED),
                     Some(Ok(_)) => {}
-                    Some(Err(error)) => return Err(told(&error)),
+                    Some(Err(error)) => return Err(error_text(&error)),
                     None => return Err("the connection was closed".to_owned()),
                 },
-                answer = &mut request => return answer.map_err(|error| told(&error)),
+                answer = &mut request => return answer.map_err(|error| error_text(&error)),
             }
         }
     }
@@ -225,12 +225,12 @@ impl Session for PostgresSession {
             .await
             .map_err(|_| format!("read timed out after {READ_TIMEOUT:?}"))??;
         let row = |row: &tokio_postgres::Row| Ok((row.try_get::<_, i64>(0)? as u64, row.try_get(1)?));
-        rows.iter().map(row).collect::<Result<_, tokio_postgres::Error>>().map_err(|error| told(&error))
+        rows.iter().map(row).collect::<Result<_, tokio_postgres::Error>>().map_err(|error| error_text(&error))
     }
 }
 
 /// Formats an error, with the server's message, as one short line.
-fn told(error: &tokio_postgres::Error) -> String {
+fn error_text(error: &tokio_postgres::Error) -> String {
     let text = match error.as_db_error() {
         Some(said) => format!("{}: {}", said.code().code(), said.message()),
         None => match std::error::Error::source(error) {

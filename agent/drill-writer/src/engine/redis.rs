@@ -121,7 +121,7 @@ impl Engine for Servers {
             Ok(Box::new(Keys { connection, tags: &TAGS[..1] }) as Box<dyn Session>)
         };
         match timeout(READY_TIMEOUT, Box::pin(ready)).await {
-            Ok(result) => result.map_err(|error: RedisError| told(&error)),
+            Ok(result) => result.map_err(|error: RedisError| error_text(&error)),
             Err(_) => Err(format!("connection timed out after {READY_TIMEOUT:?}")),
         }
     }
@@ -163,7 +163,7 @@ impl<C: Ask> Session for Keys<C> {
         };
         match timeout(WRITE_TIMEOUT, self.all(self.tags.iter().map(set).collect())).await {
             Err(_) => Outcome::Unknown(format!("no response within {WRITE_TIMEOUT:?}")),
-            Ok(Err(error)) => Outcome::Unknown(told(&error)),
+            Ok(Err(error)) => Outcome::Unknown(error_text(&error)),
             Ok(Ok(answers)) if answers.iter().all(|answer| *answer == Value::Okay) => Outcome::Acked,
             Ok(Ok(answers)) => Outcome::Unknown(format!("{answers:?}").chars().take(200).collect()),
         }
@@ -173,12 +173,12 @@ impl<C: Ask> Session for Keys<C> {
         self.all(vec![Cmd::set_ex(format!("muster-drill-load/{slot}"), value, LIFE_S.into())])
             .await
             .map(drop)
-            .map_err(|error| told(&error))
+            .map_err(|error| error_text(&error))
     }
 
     async fn remove_scratch(&mut self) -> Result<(), String> {
         let deletions = (0..SCRATCH_SLOTS).map(|slot| Cmd::del(format!("muster-drill-load/{slot}")));
-        self.all(deletions.collect()).await.map(drop).map_err(|error| told(&error))
+        self.all(deletions.collect()).await.map(drop).map_err(|error| error_text(&error))
     }
 
     /// An item is intact only if all of its keys have its value.
@@ -195,7 +195,7 @@ impl<C: Ask> Session for Keys<C> {
             };
             let asked = timeout(READ_TIMEOUT, self.all(self.tags.iter().map(get).collect())).await;
             let late = |_| format!("read timed out after {READ_TIMEOUT:?}");
-            let answers = asked.map_err(late)?.map_err(|error| told(&error))?;
+            let answers = asked.map_err(late)?.map_err(|error| error_text(&error))?;
             for answer in answers {
                 let values: Vec<Option<String>> =
                     redis::from_redis_value(answer).map_err(|e| e.to_string())?;
@@ -211,7 +211,7 @@ impl<C: Ask> Session for Keys<C> {
 }
 
 /// Formats an error as one short line.
-fn told(error: &RedisError) -> String {
+fn error_text(error: &RedisError) -> String {
     error.to_string().chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect()
 }
 

@@ -45,7 +45,7 @@ pub fn servers(config: &Config) -> anyhow::Result<Vec<Box<dyn Engine>>> {
         let (scheme, rest) = url.split_once("://").context("invalid connection string: not a URL")?;
         let tls = match (scheme, ca) {
             ("http", None) => None,
-            ("https", Some(ca)) => Some(TlsConnector::from(Arc::new(secured::believing(Path::new(&ca))?))),
+            ("https", Some(ca)) => Some(TlsConnector::from(Arc::new(secured::trusting(Path::new(&ca))?))),
             _ => bail!("TLS requires both https:// and ca_bundle"),
         };
         let (login, rest) = rest
@@ -165,7 +165,7 @@ async fn read(server: &Server, item: &Item) -> Read {
         Ok(Ok((200, body))) => Read::Value(format!("{} bytes of unexpected content", body.len())),
         Ok(Ok((404, _))) => Read::Absent,
         Ok(Ok((503, _))) => Read::Unavailable,
-        Ok(Ok((status, body))) => Read::Failed(format!("{}: {}", item.key, told(status, &body))),
+        Ok(Ok((status, body))) => Read::Failed(format!("{}: {}", item.key, error_text(status, &body))),
         Ok(Err(error)) => Read::Failed(format!("{}: {error}", item.key)),
         Err(_) => Read::Failed(format!("{}: read timed out after {READ_TIMEOUT:?}", item.key)),
     }
@@ -184,14 +184,14 @@ impl Session for Connection {
             Err(_) => Outcome::Unknown(format!("no response within {WRITE_TIMEOUT:?}")),
             Ok(Err(why)) => Outcome::Unknown(why),
             Ok(Ok((200, _))) => Outcome::Acked,
-            Ok(Ok((status, body))) => Outcome::Unknown(told(status, &body)),
+            Ok(Ok((status, body))) => Outcome::Unknown(error_text(status, &body)),
         }
     }
 
     async fn write_scratch(&mut self, slot: u8, value: &[u8]) -> Result<(), String> {
         match self.call("PUT", &format!("muster-drill-load/{slot}"), value.to_vec()).await? {
             (200, _) => Ok(()),
-            (status, body) => Err(told(status, &body)),
+            (status, body) => Err(error_text(status, &body)),
         }
     }
 
@@ -236,7 +236,7 @@ impl Session for Connection {
 }
 
 /// Status and code of an S3 error.
-fn told(status: u16, body: &[u8]) -> String {
+fn error_text(status: u16, body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
     let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
     let code = code.map_or_else(String::new, |(code, _)| code.chars().take(100).collect());

@@ -33,7 +33,7 @@ use super::docker_errors::{refused, within};
 use super::docker_journal::Journal;
 use super::docker_logs::{self, LogEntry, LogRange};
 use super::docker_networks::DockerNetworks;
-use super::docker_program::{converse, kill};
+use super::docker_program::{exec_interactive, kill};
 use super::images::{EngineImage, ImageStore};
 use super::networks::{EngineNetwork, NetworkEngine, engine_network};
 use super::oom_kills::OomKills;
@@ -60,7 +60,7 @@ const CHANGE: Duration = Duration::from_secs(30);
 const STOP_MAX: Duration = Duration::from_secs(3_600);
 /// The longest timeout at which an exec counts as a probe and is killed when it expires. Probes repeat, so hanging ones
 /// would fill the container with processes. An exec with a longer timeout is left running.
-const QUESTION: Duration = Duration::from_secs(60);
+const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// The events that can require action. Health checks and execs would flood the stream.
 const EVENTS: [&str; 13] = [
     "start",
@@ -187,7 +187,7 @@ impl DockerEngine {
         // API 1.41 takes one network at creation; the others are joined before the start.
         for (network, address) in container.addresses.iter().skip(1) {
             if let Err(error) = self.join(&id, network, *address).await {
-                self.take_away(&id, false).await?;
+                self.delete_container(&id, false).await?;
                 return Err(error);
             }
         }
@@ -201,7 +201,7 @@ impl DockerEngine {
         within(CHANGE, client.connect_network(&engine_network(network), request)).await
     }
 
-    async fn take_away(&self, id: &str, force: bool) -> Result<(), EngineError> {
+    async fn delete_container(&self, id: &str, force: bool) -> Result<(), EngineError> {
         let options = RemoveContainerOptions { v: true, force, link: false };
         let removed = within(CHANGE, self.client().await?.remove_container(id, Some(options))).await;
         removed.or_else(|error| if gone(&error) { Ok(()) } else { Err(error) })
@@ -224,12 +224,12 @@ impl DockerEngine {
         tokio::time::timeout(deadline, ended).await.map_err(|_| late())?
     }
 
-    /// Runs a command in the container. Sets `begun` as soon as the exec exists, so that the caller can kill it.
+    /// Runs a command in the container. Sets `exec_id` as soon as the exec exists, so that the caller can kill it.
     async fn exec_inside(
         &self,
         id: &str,
         argv: &[String],
-        begun: &mut Option<String>,
+        exec_id: &mut Option<String>,
     ) -> Result<Exited, EngineError> {
         let client = self.client().await?;
         let options = CreateExecOptions {
@@ -239,7 +239,7 @@ impl DockerEngine {
             ..CreateExecOptions::default()
         };
         let exec = within(READ, client.create_exec(id, options)).await?.id;
-        let exec = begun.insert(exec).as_str();
+        let exec = exec_id.insert(exec).as_str();
         let started = within(READ, client.start_exec(exec, None::<StartExecOptions>)).await?;
         let StartExecResults::Attached { output, input: _input } = started else {
             return Err(EngineError::Refused("exec was detached".to_owned()));
@@ -364,28 +364,28 @@ impl ContainerRuntime for DockerEngine {
     }
 
     fn remove<'a>(&'a self, id: &'a str) -> Call<'a, ()> {
-        Box::pin(self.take_away(id, false))
+        Box::pin(self.delete_container(id, false))
     }
 
     fn attach<'a>(&'a self, id: &'a str, network: &'a Name, address: Ipv4Addr) -> Call<'a, ()> {
         Box::pin(self.join(id, network, address))
     }
 
-    fn converse<'a>(
+    fn exec_interactive<'a>(
         &'a self,
         id: &'a str,
         program: &'a Program,
         input: BoxStream<'a, Input>,
         output: mpsc::Sender<Output>,
     ) -> Call<'a, i64> {
-        Box::pin(async move { converse(self.client().await?, id, program, input, output).await })
+        Box::pin(async move { exec_interactive(self.client().await?, id, program, input, output).await })
     }
 
     fn exec<'a>(&'a self, id: &'a str, argv: &'a [String], deadline: Duration) -> Call<'a, Exited> {
         Box::pin(async move {
-            let mut begun = None;
-            let ended = tokio::time::timeout(deadline, self.exec_inside(id, argv, &mut begun)).await;
-            if let (Err(_), Some(exec)) = (&ended, begun.filter(|_| deadline <= QUESTION)) {
+            let mut exec_id = None;
+            let ended = tokio::time::timeout(deadline, self.exec_inside(id, argv, &mut exec_id)).await;
+            if let (Err(_), Some(exec)) = (&ended, exec_id.filter(|_| deadline <= PROBE_TIMEOUT_MAX)) {
                 kill(self.client().await?, &exec).await?;
             }
             ended.map_err(|_| EngineError::Refused(format!("did not exit within {deadline:?}")))?
@@ -402,17 +402,17 @@ impl ContainerRuntime for DockerEngine {
             let mut container = container.clone();
             container.labels.insert(LABEL_TASK.to_owned(), task.to_string());
             // A container left by an earlier task of this member would have the same name.
-            self.take_away(&container.name, true).await?;
+            self.delete_container(&container.name, true).await?;
             let id = self.make(&container).await?;
             let ended = self.run(&id, deadline).await;
-            outcome(ended, self.take_away(&id, true).await)
+            outcome(ended, self.delete_container(&id, true).await)
         })
     }
 
     fn sweep<'a>(&'a self, platform: &'a str) -> Call<'a, ()> {
         Box::pin(async move {
             for id in self.ids(platform, true).await? {
-                let Err(error) = self.take_away(&id, true).await else { continue };
+                let Err(error) = self.delete_container(&id, true).await else { continue };
                 if self.seen(&id).await?.is_some_and(|seen| seen.running()) {
                     return Err(error);
                 }

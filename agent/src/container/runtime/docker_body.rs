@@ -78,7 +78,7 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
         tmpfs: Some(tmpfs.collect()),
         mounts: Some(container.mounts.iter().map(mount).chain(open).chain(of_host).collect()),
         network_mode: Some(network.map_or_else(|| "none".to_owned(), engine_network)),
-        dns: container.asks_agent.then(resolvers).flatten(),
+        dns: container.uses_agent_dns.then(resolvers).flatten(),
         port_bindings: Some(published(container)),
         // Only the agent restarts containers.
         restart_policy: Some(RestartPolicy {

@@ -90,7 +90,7 @@ impl ImageEngine for DockerEngine {
         })
     }
 
-    fn take_away<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
+    fn remove_reference<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
         Box::pin(async move {
             let _changing = self.image_list.changing();
             let options = RemoveImageOptions { force: false, ..RemoveImageOptions::default() };
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_has_the_time_to_load_that_is_said() {
+    fn a_load_uses_the_load_timeout() {
         let socket = tempfile::NamedTempFile::new().unwrap();
         let path = socket.path().to_string_lossy();
         let client = Docker::connect_with_unix(&path, 1, bollard::API_DEFAULT_VERSION).unwrap();

@@ -16,10 +16,10 @@ use super::docker_errors::{refused, within};
 use super::{EngineError, Input, Output, Program, Size};
 
 /// Timeout of each Docker call.
-const ASK: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the command until it exits or the client disconnects. Returns its exit code.
-pub async fn converse(
+pub async fn exec_interactive(
     client: &Docker,
     container: &str,
     program: &Program,
@@ -35,9 +35,9 @@ pub async fn converse(
         cmd: Some(program.argv.clone()),
         ..CreateExecOptions::default()
     };
-    let exec = within(ASK, client.create_exec(container, options)).await?.id;
+    let exec = within(CALL_TIMEOUT, client.create_exec(container, options)).await?.id;
     let start = StartExecOptions { tty, ..StartExecOptions::default() };
-    let started = within(ASK, client.start_exec(&exec, Some(start))).await?;
+    let started = within(CALL_TIMEOUT, client.start_exec(&exec, Some(start))).await?;
     let StartExecResults::Attached { output: mut said, input: mut to } = started else {
         return Err(EngineError::Refused("exec was detached".to_owned()));
     };
@@ -58,8 +58,8 @@ pub async fn converse(
     };
     // Write errors are ignored: a process may stop reading, and its exit code gives the result.
     let talk = async {
-        while let Some(word) = input.next().await {
-            match word {
+        while let Some(event) = input.next().await {
+            match event {
                 Input::Data(data) => drop(to.write_all(&data).await),
                 Input::End => drop(to.shutdown().await),
                 Input::Size(size) => resize(client, &exec, size).await,
@@ -83,10 +83,10 @@ pub async fn converse(
 async fn code(client: &Docker, exec: &str) -> Result<i64, EngineError> {
     let begin = Instant::now();
     loop {
-        let seen = within(ASK, client.inspect_exec(exec)).await?;
+        let seen = within(CALL_TIMEOUT, client.inspect_exec(exec)).await?;
         match seen.exit_code {
             Some(code) if seen.running != Some(true) => return Ok(code),
-            _ if begin.elapsed() > ASK => {
+            _ if begin.elapsed() > CALL_TIMEOUT => {
                 return Err(EngineError::Refused(
                     "the process closed its output but is still running".to_owned(),
                 ));
@@ -99,7 +99,7 @@ async fn code(client: &Docker, exec: &str) -> Result<i64, EngineError> {
 /// Resizes the terminal. A failure affects only the display, so it is only logged.
 async fn resize(client: &Docker, exec: &str, size: Size) {
     let options = ResizeExecOptions { height: size.rows, width: size.columns };
-    if let Err(error) = within(ASK, client.resize_exec(exec, options)).await {
+    if let Err(error) = within(CALL_TIMEOUT, client.resize_exec(exec, options)).await {
         tracing::debug!(%error, "cannot resize the terminal");
     }
 }
@@ -116,8 +116,8 @@ async fn end(
     signal: impl Fn(Pid) -> rustix::io::Result<()>,
 ) -> Result<(), EngineError> {
     let begin = Instant::now();
-    while begin.elapsed() < ASK {
-        let seen = within(ASK, client.inspect_exec(exec)).await?;
+    while begin.elapsed() < CALL_TIMEOUT {
+        let seen = within(CALL_TIMEOUT, client.inspect_exec(exec)).await?;
         let pid = seen.pid.and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
         let pid = pid.filter(|pid| !pid.is_init());
         match pid {

@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn the_agent_comes_first_and_then_whom_docker_would_ask() {
+    fn the_agent_precedes_dockers_default_servers() {
         let host = "# nameserver 192.0.2.7\nnameserver 2001:db8::1\nnameserver\t192.0.2.1 # ours\n";
         assert_eq!(with("", host).unwrap(), "127.0.0.12 192.0.2.1");
         assert_eq!(with(r#"{"dns": ["192.0.2.2"]}"#, host).unwrap(), "127.0.0.12 192.0.2.2");

@@ -220,7 +220,7 @@ impl ContainerRuntime for Fake {
         })
     }
 
-    fn converse<'a>(
+    fn exec_interactive<'a>(
         &'a self,
         _: &'a str,
         program: &'a Program,

@@ -33,7 +33,7 @@ pub trait ImageEngine: Send + Sync {
     /// Loads an image archive.
     fn load<'a>(&'a self, archive: &'a Path) -> Call<'a, ()>;
     /// Removes a reference, and the image with its last one. Docker refuses while a container uses the image.
-    fn take_away<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
+    fn remove_reference<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
     fn store(&self) -> Call<'_, ImageStore>;
 }
 

@@ -84,7 +84,7 @@ pub struct NewContainer {
     /// Networks with fixed addresses. If empty, the container has no network.
     pub addresses: Vec<(Name, Ipv4Addr)>,
     /// Whether the agent is the container's first DNS server.
-    pub asks_agent: bool,
+    pub uses_agent_dns: bool,
     /// Published ports: container port, protocol and host address.
     pub ports: Vec<(u16, Protocol, SocketAddr)>,
     pub stop: StopSpec,
@@ -255,7 +255,7 @@ pub trait ContainerRuntime: Send + Sync {
     fn exec<'a>(&'a self, id: &'a str, argv: &'a [String], deadline: Duration) -> Call<'a, Exited>;
     /// Runs a command with streamed input and output, and returns its exit code. It receives SIGHUP when `input` ends or
     /// `output` is closed.
-    fn converse<'a>(
+    fn exec_interactive<'a>(
         &'a self,
         id: &'a str,
         program: &'a Program,

@@ -39,10 +39,10 @@ pub async fn membership(state: &Path) -> Membership {
     };
     let mut client = AgentsClient::new(dial::channel(Arc::clone(&link.endpoints), tls));
     let request = ImageStateRequest { sha256: String::new(), state: String::new(), text: String::new() };
-    judge(rpc::within(rpc::CALL, client.image_state(request)).await.map(drop))
+    classify(rpc::within(rpc::CALL, client.image_state(request)).await.map(drop))
 }
 
-fn judge(answer: Result<(), Status>) -> Membership {
+fn classify(answer: Result<(), Status>) -> Membership {
     let Err(status) = answer else { return Membership::Member };
     if let Some(unreachable) = dial::unreachable(&status) {
         return Membership::Unknown(unreachable.to_string());
@@ -60,17 +60,17 @@ mod tests {
 
     #[test]
     fn only_a_refused_certificate_says_that_the_host_was_removed() {
-        assert_eq!(judge(Ok(())), Membership::Member);
-        assert_eq!(judge(Err(Status::permission_denied("revoked"))), Membership::Removed);
-        let unsure = judge(Err(Status::unavailable("nobody")));
-        assert!(matches!(unsure, Membership::Unknown(_)));
+        assert_eq!(classify(Ok(())), Membership::Member);
+        assert_eq!(classify(Err(Status::permission_denied("revoked"))), Membership::Removed);
+        let unknown = classify(Err(Status::unavailable("nobody")));
+        assert!(matches!(unknown, Membership::Unknown(_)));
         for status in [Status::failed_precondition("not leader"), Status::unauthenticated("expired")] {
-            assert_eq!(judge(Err(status)), Membership::Member, "what answers is there");
+            assert_eq!(classify(Err(status)), Membership::Member, "what answers is there");
         }
     }
 
     #[tokio::test]
-    async fn a_host_that_never_joined_belongs_to_nobody() {
+    async fn a_host_that_never_joined_has_no_membership() {
         assert_eq!(membership(tempfile::tempdir().unwrap().path()).await, Membership::None);
     }
 }

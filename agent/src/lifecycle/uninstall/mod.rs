@@ -63,7 +63,7 @@ pub struct UninstallArgs {
 
 /// A resource to remove.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Thing {
+enum Resource {
     Container { id: String, name: String },
     Network { id: String, name: String },
     Table { family: &'static str, name: &'static str },
@@ -76,7 +76,7 @@ enum Thing {
     Path(PathBuf),
 }
 
-impl Thing {
+impl Resource {
     fn text(&self) -> String {
         match self {
             Self::Container { name, .. } => format!("container {name}"),
@@ -104,20 +104,20 @@ pub async fn run(args: &UninstallArgs, state: &Path) -> anyhow::Result<()> {
     let engine = Leftovers::find(&args.docker).await;
     let engine =
         engine.context("Docker must be running so that Muster's containers and networks can be removed")?;
-    let things = inventory(&engine, args, state).await?;
-    if things.is_empty() {
+    let resources = inventory(&engine, args, state).await?;
+    if resources.is_empty() {
         println!("nothing to remove on this host");
         return Ok(());
     }
     let verb = if args.yes { "removed" } else { "would remove" };
     let mut left = 0;
-    for thing in &things {
-        let done = if args.yes { remove(&engine, thing).await } else { Ok(()) };
+    for resource in &resources {
+        let done = if args.yes { remove(&engine, resource).await } else { Ok(()) };
         match done {
-            Ok(()) => println!("{verb} {}", thing.text()),
+            Ok(()) => println!("{verb} {}", resource.text()),
             Err(error) => {
                 left += 1;
-                eprintln!("NOT removed: {}: {error:#}", thing.text());
+                eprintln!("NOT removed: {}: {error:#}", resource.text());
             }
         }
     }
@@ -129,7 +129,7 @@ pub async fn run(args: &UninstallArgs, state: &Path) -> anyhow::Result<()> {
     if left > 0 {
         bail!(
             "{left} of {} items could not be removed; fix the errors above and run the command again",
-            things.len()
+            resources.len()
         );
     }
     Ok(())
@@ -167,46 +167,52 @@ fn refuse_members(membership: Membership, args: &UninstallArgs) -> anyhow::Resul
 }
 
 /// The existing resources, in order of removal.
-async fn inventory(engine: &Leftovers, args: &UninstallArgs, state: &Path) -> anyhow::Result<Vec<Thing>> {
-    let mut things = connected(&engine.containers, &engine.networks, routes::ours().await?);
+async fn inventory(engine: &Leftovers, args: &UninstallArgs, state: &Path) -> anyhow::Result<Vec<Resource>> {
+    let mut resources = connected(&engine.containers, &engine.networks, routes::ours().await?);
     let tables = command("nft", &["list", "tables"], "").await?;
     let there =
         |family: &str, name: &str| tables.lines().any(|line| line.trim() == format!("table {family} {name}"));
     let found = TABLES.into_iter().filter(|(family, name)| there(family, name));
-    things.extend(found.map(|(family, name)| Thing::Table { family, name }));
+    resources.extend(found.map(|(family, name)| Resource::Table { family, name }));
     if command("iptables-save", &["-t", "filter"], "").await?.contains(":MUSTER-FWD ") {
-        things.push(Thing::Chain);
+        resources.push(Resource::Chain);
     }
     if raw_chain_exists().await {
-        things.push(Thing::RawChain);
+        resources.push(Resource::RawChain);
     }
-    things
-        .extend(floating::held().await.map_err(anyhow::Error::msg)?.into_iter().map(Thing::FloatingAddress));
+    resources.extend(
+        floating::held().await.map_err(anyhow::Error::msg)?.into_iter().map(Resource::FloatingAddress),
+    );
     if interface_exists(DEVICE) {
-        things.push(Thing::Device);
+        resources.push(Resource::Device);
     }
-    things.extend(sockets(Path::new(SOCKETS)).into_iter().map(Thing::Path));
+    resources.extend(sockets(Path::new(SOCKETS)).into_iter().map(Resource::Path));
     let launcher = args.files_dir.join(crate::container::launcher::NAME);
     if is_mounted(&launcher) {
-        things.push(Thing::Mount(launcher));
+        resources.push(Resource::Mount(launcher));
     }
     if is_mounted(&args.files_dir) {
-        things.push(Thing::Mount(args.files_dir.clone()));
+        resources.push(Resource::Mount(args.files_dir.clone()));
     }
     if args.files_dir.exists() {
-        things.push(Thing::Path(args.files_dir.clone()));
+        resources.push(Resource::Path(args.files_dir.clone()));
     }
-    things.extend(paths(state, args.volumes).into_iter().map(Thing::Path));
-    Ok(things)
+    resources.extend(paths(state, args.volumes).into_iter().map(Resource::Path));
+    Ok(resources)
 }
 
 /// Orders routes before networks: removing a bridge also deletes the routes that use its address.
-fn connected(containers: &[(String, String)], networks: &[EngineNetwork], routes: Vec<String>) -> Vec<Thing> {
+fn connected(
+    containers: &[(String, String)],
+    networks: &[EngineNetwork],
+    routes: Vec<String>,
+) -> Vec<Resource> {
     let containers =
-        containers.iter().map(|(id, name)| Thing::Container { id: id.clone(), name: name.clone() });
-    let networks =
-        networks.iter().map(|network| Thing::Network { id: network.id.clone(), name: network.name.clone() });
-    containers.chain(routes.into_iter().map(Thing::Route)).chain(networks).collect()
+        containers.iter().map(|(id, name)| Resource::Container { id: id.clone(), name: name.clone() });
+    let networks = networks
+        .iter()
+        .map(|network| Resource::Network { id: network.id.clone(), name: network.name.clone() });
+    containers.chain(routes.into_iter().map(Resource::Route)).chain(networks).collect()
 }
 
 /// The socket left by userspace WireGuard, or its directory if that holds nothing else.
@@ -243,24 +249,24 @@ fn is_mounted(path: &Path) -> bool {
     mounts.lines().any(|line| line.split(' ').nth(1).is_some_and(|at| Path::new(at) == path))
 }
 
-async fn remove(engine: &Leftovers, thing: &Thing) -> anyhow::Result<()> {
-    match thing {
-        Thing::Container { id, .. } => engine.remove_container(id).await?,
-        Thing::Network { id, .. } => engine.remove_network(id).await?,
-        Thing::Table { family, name } => {
+async fn remove(engine: &Leftovers, resource: &Resource) -> anyhow::Result<()> {
+    match resource {
+        Resource::Container { id, .. } => engine.remove_container(id).await?,
+        Resource::Network { id, .. } => engine.remove_network(id).await?,
+        Resource::Table { family, name } => {
             command("nft", &["delete", "table", family, name], "").await.map(drop)?;
         }
-        Thing::Chain => forget_chain().await?,
-        Thing::RawChain => forget_raw_chain().await?,
-        Thing::Route(route) => {
+        Resource::Chain => forget_chain().await?,
+        Resource::RawChain => forget_raw_chain().await?,
+        Resource::Route(route) => {
             let words: Vec<&str> = ["route", "del"].into_iter().chain(route.split(' ')).collect();
             command("ip", &words, "").await.map(drop)?;
         }
-        Thing::FloatingAddress(_) => floating::release_all().await.map_err(anyhow::Error::msg)?,
-        Thing::Device => command("ip", &["link", "del", DEVICE], "").await.map(drop)?,
-        Thing::Mount(path) => command("umount", &[&path.to_string_lossy()], "").await.map(drop)?,
-        Thing::Path(path) if path.is_dir() => fs::remove_dir_all(path)?,
-        Thing::Path(path) => fs::remove_file(path)?,
+        Resource::FloatingAddress(_) => floating::release_all().await.map_err(anyhow::Error::msg)?,
+        Resource::Device => command("ip", &["link", "del", DEVICE], "").await.map(drop)?,
+        Resource::Mount(path) => command("umount", &[&path.to_string_lossy()], "").await.map(drop)?,
+        Resource::Path(path) if path.is_dir() => fs::remove_dir_all(path)?,
+        Resource::Path(path) => fs::remove_file(path)?,
     }
     Ok(())
 }
@@ -325,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn routes_go_before_the_networks_that_would_take_them_along() {
+    fn routes_are_removed_before_networks() {
         let network = EngineNetwork {
             id: "n".into(),
             name: "muster-dbnet".into(),
@@ -337,8 +343,8 @@ mod tests {
             options: BTreeMap::new(),
         };
         let route = "172.31.10.32/28 dev muster0 proto 157";
-        let things = connected(&[("c".into(), "muster-pg-1-m1".into())], &[network], vec![route.into()]);
-        let lines: Vec<String> = things.iter().map(Thing::text).collect();
+        let resources = connected(&[("c".into(), "muster-pg-1-m1".into())], &[network], vec![route.into()]);
+        let lines: Vec<String> = resources.iter().map(Resource::text).collect();
         assert_eq!(
             lines,
             ["container muster-pg-1-m1", &format!("route {route}"), "Docker network muster-dbnet"]
@@ -356,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_a_coordinator_counts_on_is_left_alone() {
+    fn a_host_that_is_still_a_member_is_not_uninstalled() {
         assert!(refuse_members(Membership::Member, &args()).is_err());
         assert!(refuse_members(Membership::Member, &UninstallArgs { force: true, ..args() }).is_ok());
         for fine in [Membership::None, Membership::Removed, Membership::Unknown("x".into())] {
@@ -365,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_runs_is_not_pulled_from_under() {
+    fn a_running_agent_prevents_the_uninstall() {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("agent");
         let _held = StateDir::open(&state).unwrap();

@@ -92,7 +92,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_name_stands_for_all_its_addresses_however_it_is_written() {
+    fn every_spelling_of_a_name_resolves_to_all_its_addresses() {
         for name in ["db", "dB", "db.shop.internal", "DB.Shop.Internal"] {
             let (code, records) = ask(&ZONE, name, TYPE::A);
             assert_eq!(code, RCODE::NoError);
@@ -102,7 +102,7 @@ pub(super) mod tests {
 
     /// "No such name" for AAAA would make clients forget the A records.
     #[test]
-    fn a_name_has_no_other_records_and_is_there_all_the_same() {
+    fn other_record_types_get_an_empty_response() {
         for kind in [TYPE::AAAA, TYPE::MX, TYPE::SRV] {
             assert_eq!(ask(&ZONE, "db", kind), (RCODE::NoError, vec![]));
         }
@@ -117,7 +117,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_to_be_asked_for_over_tcp() {
+    fn an_oversized_response_is_truncated() {
         let lines: String = (0..40).map(|last| format!("10.0.0.{last} db\n")).collect();
         for (longest, cut, records) in [(512, true, 0), (65_535, false, 40)] {
             let bytes = answer(&Zone { lines: &lines, ..ZONE }, &question("db", TYPE::A), longest).unwrap();
@@ -127,7 +127,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn an_answer_gets_none_and_what_is_not_understood_is_refused() {
+    fn responses_are_ignored_and_unsupported_queries_refused() {
         let asked = question("db", TYPE::A);
         assert_eq!(answer(&ZONE, &answer(&ZONE, &asked, 512).unwrap(), 512), None);
         let points_at_itself = [&asked[..12], &[0xc0, 12, 0, 1, 0, 1]].concat();

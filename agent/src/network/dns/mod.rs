@@ -28,7 +28,7 @@ use muster_runtime::tasks::TaskGroup;
 use self::sockets::Sockets;
 use self::zone::Zone;
 use super::inside::{self, Client, Namespace, Serving};
-use crate::container::dns::file_of_names;
+use crate::container::dns::hosts_file_of;
 use crate::shared::Shared;
 
 /// The name server of each member that has names.
@@ -52,7 +52,7 @@ impl inside::Server for Dns {
     const NAME: &'static str = "dns";
 
     fn is_wanted(_: &HostPlan, member: &MemberPlan) -> bool {
-        file_of_names(member).is_some()
+        hosts_file_of(member).is_some()
     }
 
     async fn open(&self, namespace: &Namespace, client: &Client) -> Result<Serving, Condition> {

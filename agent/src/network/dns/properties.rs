@@ -10,7 +10,7 @@ use super::answer::tests::{ZONE, question};
 const EDNS: [u8; 11] = [0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 0];
 
 #[test]
-fn members_ask_what_they_like() {
+fn arbitrary_queries_are_handled() {
     let mut extended = [question("db", TYPE::A).as_slice(), &EDNS].concat();
     extended[11] = 1;
     let seeds = vec![extended, question("db.shop.internal", TYPE::AAAA), question("example.org", TYPE::MX)];

@@ -21,7 +21,7 @@ const CONNECTION_LIFE: Duration = Duration::from_secs(2);
 /// The server pauses after this many datagrams, and after each TCP query or connection.
 const DATAGRAMS_AT_ONCE: usize = 20;
 /// The length of that pause.
-const REST: Duration = Duration::from_millis(5);
+const PAUSE: Duration = Duration::from_millis(5);
 
 /// Maps a query and a size limit to the response.
 type Answer<'a> = &'a (dyn Fn(&[u8], usize) -> Option<Vec<u8>> + Sync);
@@ -43,7 +43,7 @@ async fn datagrams(socket: &UdpSocket, answer: Answer<'_>) {
                 socket.send_to(&reply, from).await.ok();
             }
         }
-        sleep(REST).await;
+        sleep(PAUSE).await;
     }
 }
 
@@ -51,14 +51,14 @@ async fn connections(listener: &TcpListener, answer: Answer<'_>) {
     loop {
         if let Ok((stream, _)) = listener.accept().await {
             // An error or timeout affects only this client.
-            timeout(CONNECTION_LIFE, converse(stream, answer)).await.ok();
+            timeout(CONNECTION_LIFE, serve_connection(stream, answer)).await.ok();
         }
-        sleep(REST).await;
+        sleep(PAUSE).await;
     }
 }
 
 /// Serves the length-prefixed queries of one TCP connection.
-async fn converse(mut stream: TcpStream, answer: Answer<'_>) -> io::Result<()> {
+async fn serve_connection(mut stream: TcpStream, answer: Answer<'_>) -> io::Result<()> {
     loop {
         let length = usize::from(stream.read_u16().await?);
         if length > QUESTION_LEN_MAX {
@@ -69,7 +69,7 @@ async fn converse(mut stream: TcpStream, answer: Answer<'_>) -> io::Result<()> {
         let Some(reply) = answer(&question, u16::MAX.into()) else { return Ok(()) };
         let length = u16::try_from(reply.len()).map_err(io::Error::other)?;
         stream.write_all(&[length.to_be_bytes().as_slice(), &reply].concat()).await?;
-        sleep(REST).await;
+        sleep(PAUSE).await;
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn silent_connections_hold_up_no_datagram_and_others_only_for_a_while() {
+    async fn idle_connections_do_not_block_udp_and_time_out() {
         let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (by_udp, by_tcp) = (udp.local_addr().unwrap(), tcp.local_addr().unwrap());

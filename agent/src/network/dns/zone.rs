@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use muster_model::ids::MemberId;
 use muster_model::plan::HostPlan;
 
-use crate::container::dns::file_of_names;
+use crate::container::dns::hosts_file_of;
 use crate::decide::egress::may_leave;
 
 /// The names that one member can resolve.
@@ -25,7 +25,7 @@ impl<'a> Zone<'a> {
         let Some(member) = plan.members.iter().find(|planned| planned.member == member) else {
             return Self { lines: "", domain, leaves: true };
         };
-        Self { lines: file_of_names(member).unwrap_or_default(), domain, leaves: may_leave(plan, member) }
+        Self { lines: hosts_file_of(member).unwrap_or_default(), domain, leaves: may_leave(plan, member) }
     }
 
     /// The addresses of a lowercase name; empty if it is not in the zone.
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_hosts_file_alone_asks_for_no_server_and_a_name_server_keeps_its_port() {
-        assert_eq!(file_of_names(&with_files(1, &[("/etc/hosts", "10.0.0.1 db\n")])), None);
+        assert_eq!(hosts_file_of(&with_files(1, &[("/etc/hosts", "10.0.0.1 db\n")])), None);
         let mut server = named(1, "10.0.0.1 db\n");
         let (protocol, audience) = (Protocol::Udp, Audience::Network);
         server.rendered.ports.push(PortSpec {
@@ -95,11 +95,11 @@ mod tests {
             only: None,
             allow: Vec::new(),
         });
-        assert_eq!(file_of_names(&server), None);
+        assert_eq!(hosts_file_of(&server), None);
     }
 
     #[test]
-    fn only_a_network_of_its_own_lets_a_member_leave() {
+    fn only_the_members_own_networks_grant_egress() {
         for (network, egress, leaves) in
             [("proxy", Egress::Allow, true), ("proxy", Egress::Deny, false), ("other", Egress::Allow, false)]
         {

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_network_of_the_host_is_no_container_s() {
+    fn the_hosts_namespace_is_rejected() {
         assert_eq!(Namespace::of_process(OURS.into()), None);
     }
 }

@@ -56,7 +56,7 @@ struct Wanted {
 /// Absent while Docker does not say which containers run.
 fn wanted(shared: &Shared) -> Option<Wanted> {
     let (state, mut wanted) = (shared.state(), Wanted::default());
-    let plan = state.looked.and_then(|_| state.host.plan())?;
+    let plan = state.listed_at_turn.and_then(|_| state.host.plan())?;
     let ports = plan.network.gateways.iter().filter_map(|it| Some((it.port, it.ipv6?)));
     for port @ (_, (member, _)) in ports.filter(|_| !state.facts.ipv6.is_empty()) {
         if let Some(container) = state.seen.iter().find(|it| it.member == member && it.running()) {

@@ -14,7 +14,7 @@ use muster_runtime::clock::SystemClock;
 use muster_runtime::tasks::TaskGroup;
 use tokio::time::{Instant, timeout_at};
 
-use self::round::{Question, Round};
+use self::round::{Ping, Round};
 use crate::network::command::run as command;
 use crate::network::names::DEVICE;
 use crate::network::reset::echo::Echo;
@@ -51,7 +51,7 @@ async fn keep(shared: &Shared) {
         }
         if let Some(mesh) = &known {
             match measure(mesh).await {
-                Ok(round) => tell(shared, mesh, &round, &mut handshakes).await,
+                Ok(round) => publish(shared, mesh, &round, &mut handshakes).await,
                 // `reset` uses the same kind of socket and reports the condition.
                 Err(error) => tracing::debug!(%error, "cannot measure mesh connectivity"),
             }
@@ -67,20 +67,20 @@ async fn measure(mesh: &Mesh) -> io::Result<Round> {
     for _ in 0..SMALL {
         for peer in &mesh.peers {
             let sequence = echo.ask(peer.address).await?;
-            round.asked(peer.address, sequence, Question::Small, Instant::now());
+            round.asked(peer.address, sequence, Ping::Small, Instant::now());
         }
         listen(&echo, &mut round, mesh.mtu, PAUSE).await?;
     }
     for _ in 0..FULL {
         for peer in &mesh.peers {
-            ask_whole(&mut echo, &mut round, peer.address, mesh.mtu).await?;
+            ping_unfragmented(&mut echo, &mut round, peer.address, mesh.mtu).await?;
         }
     }
     listen(&echo, &mut round, mesh.mtu, ANSWERS).await?;
     let narrow = round.narrow(mesh.mtu);
     for size in sizes_below(mesh.mtu) {
         for address in &narrow {
-            ask_whole(&mut echo, &mut round, *address, size).await?;
+            ping_unfragmented(&mut echo, &mut round, *address, size).await?;
         }
     }
     if !narrow.is_empty() {
@@ -89,14 +89,14 @@ async fn measure(mesh: &Mesh) -> io::Result<Round> {
     Ok(round)
 }
 
-async fn ask_whole(
+async fn ping_unfragmented(
     echo: &mut Echo,
     round: &mut Round,
     address: std::net::Ipv4Addr,
     size: u16,
 ) -> io::Result<()> {
-    let sequence = echo.ask_whole(address, size).await?;
-    round.asked(address, sequence, Question::Whole(size), Instant::now());
+    let sequence = echo.ping_unfragmented(address, size).await?;
+    round.asked(address, sequence, Ping::Unfragmented(size), Instant::now());
     Ok(())
 }
 
@@ -136,7 +136,7 @@ impl Handshakes {
     }
 }
 
-async fn tell(shared: &Shared, mesh: &Mesh, round: &Round, handshakes: &mut Handshakes) {
+async fn publish(shared: &Shared, mesh: &Mesh, round: &Round, handshakes: &mut Handshakes) {
     let handshakes = handshakes.read(round.is_complete(SMALL, mesh.mtu)).await;
     let now = shared.clock.now();
     let forwards = std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward");

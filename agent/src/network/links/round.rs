@@ -9,11 +9,11 @@ use muster_model::network::Mesh;
 use tokio::time::Instant;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Question {
+pub enum Ping {
     /// A ping of minimal size.
     Small,
     /// A ping of this many bytes that must not be fragmented.
-    Whole(u16),
+    Unfragmented(u16),
 }
 
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ struct Peer {
 
 #[derive(Debug, Default)]
 pub struct Round {
-    open: BTreeMap<(Ipv4Addr, u16), (Question, Instant)>,
+    open: BTreeMap<(Ipv4Addr, u16), (Ping, Instant)>,
     peers: BTreeMap<Ipv4Addr, Peer>,
 }
 
@@ -35,8 +35,8 @@ impl Round {
     }
 
     /// Records a sent request.
-    pub fn asked(&mut self, address: Ipv4Addr, sequence: u16, question: Question, now: Instant) {
-        if question == Question::Small
+    pub fn asked(&mut self, address: Ipv4Addr, sequence: u16, question: Ping, now: Instant) {
+        if question == Ping::Small
             && let Some(peer) = self.peers.get_mut(&address)
         {
             peer.asked += 1;
@@ -49,8 +49,8 @@ impl Round {
         let Some((question, asked)) = self.open.remove(&(address, sequence)) else { return };
         let Some(peer) = self.peers.get_mut(&address) else { return };
         match question {
-            Question::Small => peer.times.push(now - asked),
-            Question::Whole(size) => peer.packet = peer.packet.max(Some(size)),
+            Ping::Small => peer.times.push(now - asked),
+            Ping::Unfragmented(size) => peer.packet = peer.packet.max(Some(size)),
         }
     }
 
@@ -109,12 +109,12 @@ mod tests {
     const H2: Ipv4Addr = Ipv4Addr::new(10, 210, 0, 2);
 
     #[test]
-    fn an_answer_counts_once_and_only_for_its_question() {
+    fn a_reply_counts_once_and_only_for_its_request() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         let mut round = Round::new([H2].into_iter());
         for (sequence, took) in [(1, 9), (2, 3), (3, 5)] {
-            round.asked(H2, sequence, Question::Small, start);
+            round.asked(H2, sequence, Ping::Small, start);
             round.answered(H2, sequence, at(took));
             round.answered(H2, sequence, at(100));
         }
@@ -123,12 +123,12 @@ mod tests {
         assert_eq!(round.peers[&H2].times.len(), 3);
         assert!(!round.is_complete(3, 1_370));
         assert_eq!(round.narrow(1_370), [H2], "answers, but no full packet did yet");
-        round.asked(H2, 4, Question::Whole(1_280), start);
-        round.asked(H2, 5, Question::Whole(576), start);
+        round.asked(H2, 4, Ping::Unfragmented(1_280), start);
+        round.asked(H2, 5, Ping::Unfragmented(576), start);
         round.answered(H2, 4, at(2));
         round.answered(H2, 5, at(3));
         assert_eq!(round.peers[&H2].packet, Some(1_280), "the largest counts, whichever came last");
-        round.asked(H2, 6, Question::Whole(1_370), start);
+        round.asked(H2, 6, Ping::Unfragmented(1_370), start);
         round.answered(H2, 6, at(4));
         assert!(round.is_complete(3, 1_370) && round.narrow(1_370).is_empty());
     }

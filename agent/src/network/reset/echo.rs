@@ -50,7 +50,7 @@ impl Echo {
     ///
     /// # Errors
     /// As with [`Self::ask`].
-    pub async fn ask_whole(&mut self, address: Ipv4Addr, size: u16) -> io::Result<u16> {
+    pub async fn ping_unfragmented(&mut self, address: Ipv4Addr, size: u16) -> io::Result<u16> {
         self.sequence = self.sequence.wrapping_add(1);
         let packet = whole(self.identifier, self.sequence, address, size);
         let socket = match self.whole.take() {
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_is_not_configured_yet_is_silent_and_no_fault_of_ours() {
+    fn an_unconfigured_peer_counts_as_packet_loss() {
         let sent_with = |errno: Errno| sent(Err(errno.into()));
         assert!(sent_with(Errno::NOKEY).is_ok() && sent_with(Errno::DESTADDRREQ).is_ok());
         assert!(sent_with(Errno::PERM).is_err());
@@ -176,7 +176,7 @@ mod tests {
         let sequence = echo.ask(Ipv4Addr::LOCALHOST).await.unwrap();
         let answer = tokio::time::timeout(std::time::Duration::from_secs(5), echo.answer());
         assert_eq!(answer.await.unwrap().unwrap(), (Ipv4Addr::LOCALHOST, sequence));
-        let sequence = echo.ask_whole(Ipv4Addr::LOCALHOST, 1_370).await.unwrap();
+        let sequence = echo.ping_unfragmented(Ipv4Addr::LOCALHOST, 1_370).await.unwrap();
         let answer = tokio::time::timeout(std::time::Duration::from_secs(5), echo.answer());
         assert_eq!(answer.await.unwrap().unwrap(), (Ipv4Addr::LOCALHOST, sequence));
     }

@@ -23,9 +23,9 @@ use crate::network::{balancer, dead};
 use crate::shared::Shared;
 
 /// Interval between pings to each host.
-const ASK_EVERY: Duration = Duration::from_millis(250);
+const PING_EVERY: Duration = Duration::from_millis(250);
 /// Between two requests to a host that has missed one.
-const ASK_SUSPECTS_EVERY: Duration = Duration::from_millis(50);
+const PING_SUSPECTS_EVERY: Duration = Duration::from_millis(50);
 /// Wait after the socket failed.
 const RETRY: Duration = Duration::from_secs(1);
 /// Longest time that closing connections delays the confirmation of a fence.
@@ -72,7 +72,7 @@ async fn keep(shared: &Shared) {
             },
             Err(error) => error,
         };
-        shared.resets().asked_nobody();
+        shared.resets().ping_failed();
         shared.peers.publish(Silences::new());
         publish_loss(shared, BTreeMap::new());
         shared.peers.closed.lock().await.clear();
@@ -116,7 +116,7 @@ async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Erro
                     let hosts = peers.values().cloned().collect();
                     requests.retain(&hosts);
                     shared.state().awaited = outage.awaited(&hosts, shared.clock.now());
-                    all_due = due + ASK_EVERY;
+                    all_due = due + PING_EVERY;
                     if let Some(percent) = loss.evaluate(&hosts, shared.clock.now()) {
                         publish_loss(shared, percent);
                     }
@@ -133,7 +133,7 @@ async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Erro
                 if all {
                     pinged.notify_one();
                 }
-                let step = if requests.suspects().next().is_some() { ASK_SUSPECTS_EVERY } else { ASK_EVERY };
+                let step = if requests.suspects().next().is_some() { PING_SUSPECTS_EVERY } else { PING_EVERY };
                 // A late round still leaves its requests time for a response.
                 due = (due + step).max(Instant::now() + step / 2);
             }
@@ -160,7 +160,7 @@ async fn reset(shared: &Shared, pinged: &Notify) -> Infallible {
         let now = shared.clock.now();
         let (wanted, conditions) = {
             let mut resets = shared.resets();
-            resets.asking(&hosts, now);
+            resets.pinging(&hosts, now);
             (resets.reset(now), resets.conditions(now))
         };
         shared.say("reset", conditions);
@@ -183,14 +183,15 @@ fn addresses(shared: &Shared) -> BTreeMap<Ipv4Addr, HostId> {
 #[derive(Default)]
 struct Kernel {
     refused: Option<BTreeSet<Ipv4Addr>>,
-    told: Option<Instant>,
+    loaded_at: Option<Instant>,
 }
 
 impl Kernel {
     /// Reject new connections before closing open ones, or clients would reconnect to the lost host and hang.
     async fn bring_to(&mut self, shared: &Shared, wanted: BTreeSet<Ipv4Addr>) {
         let same = self.refused.as_ref() == Some(&wanted);
-        let fresh = wanted.is_empty() || self.told.is_some_and(|told| told.elapsed() < RENEW_EVERY);
+        let fresh =
+            wanted.is_empty() || self.loaded_at.is_some_and(|loaded_at| loaded_at.elapsed() < RENEW_EVERY);
         if same && fresh {
             return;
         }
@@ -201,7 +202,7 @@ impl Kernel {
             self.refused = None;
             return;
         }
-        self.told = Some(Instant::now());
+        self.loaded_at = Some(Instant::now());
         let before = self.refused.replace(wanted.clone()).unwrap_or_default();
         let new: Vec<Ipv4Addr> = wanted.difference(&before).copied().collect();
         if !new.is_empty() {

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::etcd::{post, read_prefix, value_of};
 use super::http;
-use crate::probes::action::NotDone;
+use crate::probes::action::ActionError;
 use crate::shared::target::Target;
 
 /// A member that has lost its leader holds a request for seconds, so requests are short and repeated.
@@ -58,19 +58,22 @@ pub async fn revoke(endpoints: &[SocketAddr], lease: &str, limit: Duration) -> R
 ///
 /// # Errors
 /// `Refused` if nothing was changed. `Failed` if a transaction was sent and its result is unknown.
-pub async fn release(release: &EtcdRelease, limit: Duration) -> Result<String, NotDone> {
+pub async fn release(release: &EtcdRelease, limit: Duration) -> Result<String, ActionError> {
     let deadline = Instant::now() + limit;
     let (keys, mut last) = loop {
         match read_prefix(&release.endpoints, &release.prefix, ATTEMPT).await {
             Ok(keys) => break (keys, String::new()),
             Err(error) if Instant::now() >= deadline => {
-                return Err(NotDone::Refused(format!("etcd has no quorum or cannot be reached ({error})")));
+                return Err(ActionError::Refused(format!(
+                    "etcd has no quorum or cannot be reached ({error})"
+                )));
             }
             Err(_) => tokio::time::sleep(RETRY_AFTER).await,
         }
     };
-    check(release, &keys).map_err(NotDone::Refused)?;
-    let lock = keys.get(&release.delete).ok_or_else(|| NotDone::Refused("the lock is free".to_owned()))?;
+    check(release, &keys).map_err(ActionError::Refused)?;
+    let lock =
+        keys.get(&release.delete).ok_or_else(|| ActionError::Refused("the lock is free".to_owned()))?;
     let lease = lock["lease"].as_str().unwrap_or("0").to_owned();
     let transaction = transaction(release, &keys);
     // One endpoint at a time: after a lost answer, a failed comparison no longer means that nothing was changed.
@@ -78,12 +81,12 @@ pub async fn release(release: &EtcdRelease, limit: Duration) -> Result<String, N
         match post(&[*endpoint], "/v3/kv/txn", &transaction, ATTEMPT).await {
             Ok(answer) if answer["succeeded"] == true => return Ok(lease),
             Ok(_) if attempt == 0 => {
-                return Err(NotDone::Refused("a key in etcd changed during the release".to_owned()));
+                return Err(ActionError::Refused("a key in etcd changed during the release".to_owned()));
             }
             Ok(answer) => {
                 let present = &answer["responses"][0]["response_range"]["kvs"][0];
                 return match present["create_revision"] == lock["create_revision"] {
-                    true => Err(NotDone::Failed("a key in etcd changed during the release".to_owned())),
+                    true => Err(ActionError::Failed("a key in etcd changed during the release".to_owned())),
                     false => Ok(lease),
                 };
             }
@@ -94,7 +97,7 @@ pub async fn release(release: &EtcdRelease, limit: Duration) -> Result<String, N
         }
         tokio::time::sleep(RETRY_AFTER).await;
     }
-    Err(NotDone::Failed(last))
+    Err(ActionError::Failed(last))
 }
 
 fn check(release: &EtcdRelease, keys: &BTreeMap<String, Value>) -> Result<(), String> {

@@ -25,7 +25,7 @@ pub use self::sql::Session;
 const LONGEST: Duration = Duration::from_secs(600);
 
 /// Extra time for killing a command that has timed out.
-const CLEARING: Duration = Duration::from_secs(1);
+const KILL_GRACE: Duration = Duration::from_secs(1);
 
 /// Converts a plan's timeout to a duration, and caps it.
 #[must_use]
@@ -45,12 +45,12 @@ pub async fn ask_again(
     probe: &Probe,
     kept: &mut Option<Session>,
 ) -> Answer {
-    let answer = ask_whole(runtime, target, probe, kept).await;
+    let answer = ask_untruncated(runtime, target, probe, kept).await;
     Answer { body: cut(answer.body), ..answer }
 }
 
 /// Runs a probe without truncating the response, because guards need more than is reported.
-async fn ask_whole(
+async fn ask_untruncated(
     runtime: &dyn ContainerRuntime,
     target: &Target,
     probe: &Probe,
@@ -58,7 +58,7 @@ async fn ask_whole(
 ) -> Answer {
     let limit = deadline(probe.timeout_ms);
     // An exec enforces its own timeout, and then needs time to kill the process.
-    let patience = if matches!(probe.ask, Ask::Exec { .. }) { limit + CLEARING } else { limit };
+    let patience = if matches!(probe.ask, Ask::Exec { .. }) { limit + KILL_GRACE } else { limit };
     let answered =
         match tokio::time::timeout(patience, ask_it(runtime, target, &probe.ask, limit, kept)).await {
             Ok(answered) => answered,
@@ -72,7 +72,7 @@ async fn ask_whole(
 /// # Errors
 /// The guard failed. The message has its name and the response.
 pub async fn check(runtime: &dyn ContainerRuntime, target: &Target, guard: &Guard) -> Result<(), String> {
-    let answer = ask_whole(runtime, target, &guard.probe, &mut None).await;
+    let answer = ask_untruncated(runtime, target, &guard.probe, &mut None).await;
     if guard.accept.holds(&answer) {
         Ok(())
     } else {

@@ -102,7 +102,7 @@ fn http(port: u16) -> Ask {
 }
 
 #[test]
-fn http_servers_say_what_they_like() {
+fn arbitrary_http_responses_are_handled() {
     let (engine, property) = (Engine::start(), property("http").heavy(4));
     let endpoint = ([127, 0, 0, 1], engine.port).into();
     let all = |reply: &[u8]| {
@@ -127,7 +127,7 @@ fn ok(body: &serde_json::Value) -> Vec<u8> {
 }
 
 #[test]
-fn json_behind_http_has_any_content() {
+fn arbitrary_json_bodies_are_handled() {
     let (engine, property) = (Engine::start(), property("http-json").heavy(4));
     let endpoint = ([127, 0, 0, 1], engine.port).into();
     property.holds(json::damaged(&property.seeds()), |body| {
@@ -169,7 +169,7 @@ fn resp(port: u16) -> Ask {
 }
 
 #[test]
-fn redis_servers_say_what_they_like() {
+fn arbitrary_redis_responses_are_handled() {
     let (engine, property) = (Engine::start(), property("resp").heavy(2));
     let all = |replies: &[Vec<u8>]| {
         let answer = engine.answer(resp(engine.port), replies);
@@ -212,7 +212,7 @@ fn sql(port: u16) -> Ask {
 }
 
 #[test]
-fn postgres_servers_say_what_they_like() {
+fn arbitrary_postgres_responses_are_handled() {
     let (engine, property) = (Engine::start(), property("sql").heavy(2));
     let [login, rows] = postgres();
     let whole = engine.answer(sql(engine.port), &[login.clone(), rows.clone()]);

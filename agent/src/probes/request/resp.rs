@@ -63,7 +63,7 @@ async fn talk(
     // Only the probe's timeout applies. With the client's default of 500 ms per command, a busy server would appear hung.
     let config = AsyncConnectionConfig::new().set_response_timeout(None);
     let connected = MultiplexedConnection::new_with_config(&info, stream, config).await;
-    let (mut connection, driver) = connected.map_err(|error| told(&error))?;
+    let (mut connection, driver) = connected.map_err(|error| error_text(&error))?;
     let exchange = pin!(async move {
         let mut answers = Vec::with_capacity(calls.len());
         for call in calls {
@@ -83,7 +83,7 @@ async fn talk(
             let answer = connection.send_packed_command(&command).await.and_then(Value::extract_error);
             answers.push(match answer {
                 Ok(value) => (true, keep(&call.keep, &value)),
-                Err(error) => (false, json!({ "error": told(&error) })),
+                Err(error) => (false, json!({ "error": error_text(&error) })),
             });
         }
         answers
@@ -110,7 +110,7 @@ async fn log_in(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), login: &[u8]
 }
 
 /// The server's error message, truncated.
-fn told(error: &RedisError) -> String {
+fn error_text(error: &RedisError) -> String {
     let text = match (error.code(), error.detail()) {
         (Some(code), Some(detail)) => format!("{code} {detail}"),
         (Some(code), None) => code.to_owned(),

@@ -23,7 +23,7 @@ const NEVER: &str = "0001-01-01";
 const DELETED: &str = "not found";
 
 #[derive(Deserialize)]
-struct Begun {
+struct Started {
     #[serde(rename = "clientToken")]
     token: String,
 }
@@ -73,7 +73,7 @@ impl Item {
     }
 
     /// Whether every online drive has its part of the object, or the object has been deleted.
-    fn is_whole(&self) -> bool {
+    fn is_intact(&self) -> bool {
         let deleted = self.detail.contains(DELETED);
         let lacking = || self.after.count(|state| state != "ok" && state != "offline");
         deleted || self.detail.is_empty() && lacking() == 0
@@ -99,7 +99,7 @@ impl Progress {
 
 /// The results of a heal so far.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Tally {
+struct Totals {
     /// Objects that are now on more drives.
     healed: u64,
     /// Objects that an online drive still lacks.
@@ -108,10 +108,10 @@ struct Tally {
     first: String,
 }
 
-impl Tally {
+impl Totals {
     fn add(&mut self, progress: &Progress, except: &str) {
         for item in progress.items.iter().flatten().filter(|item| item.counts(except)) {
-            if item.is_whole() {
+            if item.is_intact() {
                 self.healed += u64::from(item.was_healed());
                 continue;
             }
@@ -122,7 +122,7 @@ impl Tally {
         }
     }
 
-    fn told(&self, state: &str) -> String {
+    fn report(&self, state: &str) -> String {
         json!({ "state": state, "healed": self.healed, "failed": self.failed, "first": self.first })
             .to_string()
     }
@@ -136,8 +136,8 @@ pub(super) async fn begin(caller: &Caller) -> Result<String, String> {
     });
     let path = "/minio/admin/v3/heal/?forceStart=";
     let body = caller.must("POST", path, options.to_string().into_bytes()).await?;
-    let begun: Begun = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
-    Ok(json!({ "token": begun.token }).to_string())
+    let started: Started = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+    Ok(json!({ "token": started.token }).to_string())
 }
 
 /// Collects results until the heal ends or `limit` is reached. The bucket `except` is ignored.
@@ -149,19 +149,19 @@ pub(super) async fn follow(
 ) -> Result<String, String> {
     let end = Instant::now() + limit.saturating_sub(MARGIN);
     let path = format!("/minio/admin/v3/heal/?clientToken={token}");
-    let mut tally = Tally::default();
+    let mut totals = Totals::default();
     loop {
         let (code, body) = caller.call_up_to("POST", &path, Vec::new(), BODY_MAX).await?;
         if !(200..300).contains(&code) {
             return Err(format!("heal: {code} {}", reason(&body)));
         }
         let progress: Progress = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
-        tally.add(&progress, except);
+        totals.add(&progress, except);
         if let Some(state) = progress.end() {
-            return Ok(tally.told(state));
+            return Ok(totals.report(state));
         }
         if Instant::now() >= end {
-            return Ok(tally.told("running"));
+            return Ok(totals.report("running"));
         }
         sleep(PAUSE).await;
     }
@@ -180,12 +180,12 @@ mod tests {
     }
 
     fn progress(summary: &str, items: &Value) -> Progress {
-        let told = json!({ "Summary": summary, "StartTime": "2026-11-30T11:13:02Z", "Settings": {}, "Items": items });
-        serde_json::from_value(told).unwrap()
+        let report = json!({ "Summary": summary, "StartTime": "2026-11-30T11:13:02Z", "Settings": {}, "Items": items });
+        serde_json::from_value(report).unwrap()
     }
 
     #[test]
-    fn what_a_drive_that_is_there_lacks_is_counted_and_nothing_else() {
+    fn only_parts_missing_from_online_drives_count() {
         let whole = ["ok", "ok", "ok"];
         let short = "Storage resources are insufficient for the read operation photos/b";
         let items = json!([
@@ -197,10 +197,10 @@ mod tests {
             item("muster-canary", "x", "", ["ok", "missing", "missing"], ["ok", "missing", "missing"]),
             item(".minio.sys", "config/x", "", ["ok", "missing", "ok"], whole),
         ]);
-        let mut tally = Tally::default();
-        tally.add(&progress("running", &items), "muster-canary");
-        tally.add(&progress("running", &Value::Null), "muster-canary");
-        assert_eq!(tally, Tally { healed: 1, failed: 2, first: "photos/b".to_owned() });
+        let mut totals = Totals::default();
+        totals.add(&progress("running", &items), "muster-canary");
+        totals.add(&progress("running", &Value::Null), "muster-canary");
+        assert_eq!(totals, Totals { healed: 1, failed: 2, first: "photos/b".to_owned() });
     }
 
     #[test]

@@ -50,7 +50,7 @@ fn target() -> Target {
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_know_the_new_password_yet_is_asked_with_the_one_before() {
+async fn a_rejected_password_is_retried_with_the_previous_one() {
     let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let ask = HttpAsk {
@@ -133,7 +133,7 @@ async fn http_sends_the_login_and_cuts_the_answer() {
 }
 
 #[tokio::test]
-async fn several_are_asked_at_once_and_who_is_silent_is_left_out() {
+async fn unresponsive_addresses_are_omitted() {
     let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let bind = |last| Listener::bind(([127, 0, 0, last], port).into());
@@ -195,7 +195,7 @@ async fn ask_redis(after: Duration, answers: [&str; 2]) -> Answer {
 }
 
 #[tokio::test]
-async fn what_redis_refuses_is_no_success() {
+async fn a_redis_error_fails_the_probe() {
     let answer = ask_redis(Duration::ZERO, ["-MOVED 1 10.0.0.2:6379\r\n", ":7\r\n"]).await;
     assert!(!answer.ok);
     assert_eq!(answer.body, r#"{"a":{"error":"MOVED 1 10.0.0.2:6379"},"b":7}"#);
@@ -203,13 +203,13 @@ async fn what_redis_refuses_is_no_success() {
 
 /// With the client's default of 500 ms per command, a busy primary would count as hung and be replaced.
 #[tokio::test]
-async fn a_busy_redis_has_the_time_that_the_question_has() {
+async fn a_busy_redis_gets_the_probes_full_timeout() {
     let answer = ask_redis(Duration::from_millis(700), [":1\r\n", ":2\r\n"]).await;
     assert_eq!((answer.ok, answer.body.as_str()), (true, r#"{"a":1,"b":2}"#));
 }
 
 #[tokio::test]
-async fn nobody_and_silence_are_answers_too() {
+async fn refused_connections_and_timeouts_are_failed_probes() {
     let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let fake = Fake::default();

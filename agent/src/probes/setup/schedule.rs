@@ -14,7 +14,7 @@ use crate::container::secrets::SecretMap;
 use crate::probes::{prober, request};
 use crate::shared::Shared;
 
-const LOOK: Duration = Duration::from_millis(500);
+const POLL: Duration = Duration::from_millis(500);
 /// Delays after failed runs.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), INTERVAL_MIN);
 /// The shortest interval after a successful run.
@@ -36,7 +36,7 @@ struct Last {
 pub async fn run(shared: &Shared) {
     let mut runs: BTreeMap<MemberId, Last> = BTreeMap::new();
     let mut in_progress = FuturesUnordered::new();
-    let mut ticks = interval(LOOK);
+    let mut ticks = interval(POLL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut disconnected = Instant::now();
     loop {

@@ -37,7 +37,7 @@ pub struct Decoded {
 /// Reads a stream up to its end.
 ///
 /// # Errors
-/// It is incomplete or invalid, the disk has no room above `reserve`, or the system refuses.
+/// It is incomplete or invalid, the disk has no space above `reserve`, or the file system returns an error.
 pub fn decode(input: &mut impl Read, root: &Path, reserve: Reserve) -> Result<Decoded, CopyProblem> {
     let (mut decoded, mut buffer) = (Decoded::default(), Vec::new());
     let (mut entries, mut unchecked) = (0, 0);

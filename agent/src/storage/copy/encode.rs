@@ -97,7 +97,7 @@ impl<'a, W: Write> Encoder<'a, W> {
     /// Reads or clones these changes, which are sorted by path.
     ///
     /// # Errors
-    /// The deadline has passed, the work was cancelled, or the system refuses.
+    /// The deadline has passed, the work was cancelled, or the file system returns an error.
     pub fn add(&mut self, changes: &'a [Change], frozen: Option<Frozen<'a>>) -> Result<(), CopyProblem> {
         self.frozen = frozen;
         for change in changes {
@@ -112,7 +112,7 @@ impl<'a, W: Write> Encoder<'a, W> {
     /// Reads the clones. The stream still lacks its [`end`].
     ///
     /// # Errors
-    /// The work was cancelled, or the system refuses.
+    /// The work was cancelled, or the file system returns an error.
     pub fn finish(mut self) -> Result<Encoded, CopyProblem> {
         self.frozen = None;
         for (change, clone, attributes) in std::mem::take(&mut self.clones) {

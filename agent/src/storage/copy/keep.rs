@@ -31,7 +31,7 @@ impl Store {
     /// Records the owner, unless the copy has one.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The file system returns an error.
     pub fn label(&self, owner: &Owner) -> io::Result<()> {
         if self.path.join(OWNER).exists() { Ok(()) } else { self.write(OWNER, owner) }
     }
@@ -40,7 +40,7 @@ impl Store {
     /// there were any. This can be repeated after an interruption.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The file system returns an error.
     pub fn quarantine(&self, state: &Path, member: MemberId, now: Timestamp) -> io::Result<bool> {
         let assembled = self.path.join(ASSEMBLED);
         let owner: Option<Owner> = self.read(OWNER).ok().flatten();

@@ -22,7 +22,7 @@ use std::{fs, io};
 /// Removes a file or a directory tree, if it exists. Links are not followed.
 ///
 /// # Errors
-/// The system refuses.
+/// The file system returns an error.
 pub fn remove(path: &Path) -> io::Result<()> {
     match if is_directory(path) { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -37,7 +37,7 @@ impl Reserve {
     /// Checks that this many bytes and files fit on the disk of `path`.
     ///
     /// # Errors
-    /// They do not, or the system refuses.
+    /// They do not, or the file system returns an error.
     pub fn check(self, path: &Path, needed: u64, files: u64) -> Result<(), CopyProblem> {
         let available = self.available(&statvfs(path).map_err(io::Error::from)?, files);
         if needed > available { Err(CopyProblem::NoSpace { needed, available }) } else { Ok(()) }

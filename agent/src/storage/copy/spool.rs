@@ -37,7 +37,7 @@ impl Spool {
     /// Reads them from the start.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The file system returns an error.
     pub fn into_reader(mut self) -> io::Result<impl Read> {
         self.content.rewind()?;
         Ok(BufReader::new(self.content))

@@ -79,7 +79,7 @@ impl Store {
     /// Opens or creates a copy, and completes an interrupted commit.
     ///
     /// # Errors
-    /// It is in use, or the system refuses.
+    /// It is in use, or the file system returns an error.
     pub fn open(path: &Path) -> io::Result<Self> {
         state_dir::create_private_dir(path).map_err(io::Error::other)?;
         let store = Self { path: path.to_owned(), lock: File::open(path)? };
@@ -114,7 +114,7 @@ impl Store {
     /// Prepares a transfer of all files. Returns whether some of them may be here already.
     ///
     /// # Errors
-    /// The disk is too small, or the system refuses.
+    /// The disk is too small, or the file system returns an error.
     pub fn start_over(&self, pending: Pending, mut bytes: u64, mut files: u64) -> Result<bool, CopyProblem> {
         if !pending.patches.is_empty() {
             remove(&self.trees().join(PENDING))?;
@@ -144,7 +144,7 @@ impl Store {
     /// Prepares a transfer of this size.
     ///
     /// # Errors
-    /// The disk is too small, or the system refuses.
+    /// The disk is too small, or the file system returns an error.
     pub fn prepare(&self, bytes: u64, files: u64, reserve: Reserve) -> Result<(), CopyProblem> {
         remove(&self.incoming())?;
         reserve.check(&self.path, bytes, files)?;
@@ -156,7 +156,7 @@ impl Store {
     /// The digests of the latest versions of these files, where they can be patched.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The file system returns an error.
     pub fn digests(&self, pending: &Pending, paths: &[PathBuf]) -> io::Result<Vec<Option<Digests>>> {
         let of = |path: &PathBuf| -> io::Result<Option<Digests>> {
             let Some((tree, stat)) = self.base(path)? else { return Ok(None) };
@@ -199,7 +199,7 @@ impl Store {
     /// Adds a decoded stream to the pending transfers.
     ///
     /// # Errors
-    /// A patched file is not here, or the system refuses.
+    /// A patched file is not here, or the file system returns an error.
     pub fn accept_stream(&self, pending: &mut Pending, decoded: Decoded) -> Result<(), CopyProblem> {
         let mut listings = Listings::from([(key(Path::new("")), decoded.volumes)]);
         for (path, (names, _)) in decoded.directories {
@@ -237,7 +237,7 @@ impl Store {
     /// Adds a transfer of whole files to the pending ones, and returns the sorted summaries of what arrived.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The file system returns an error.
     pub fn accept(&self, pending: &mut Pending, listings: Listings) -> io::Result<Vec<u64>> {
         self.add(pending, listings, &Patches::new())
     }
@@ -267,7 +267,7 @@ impl Store {
     /// Makes the pending transfers the current copy, durably.
     ///
     /// # Errors
-    /// The system refuses. The copy is then the old one, or becomes the new one when it is next opened.
+    /// The file system returns an error. The copy is then the old one, or becomes the new one when it is next opened.
     pub fn commit(&self, stamp: CopyStamp, pending: Pending) -> io::Result<()> {
         if pending.is_empty() {
             return self.write(STAMP, &stamp);

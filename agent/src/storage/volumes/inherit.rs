@@ -177,7 +177,7 @@ mod tests {
         let (_dir, volumes, plan) = here();
         let successor = staged(&volumes, &plan, Some("restored"));
         assert!(matches!(volumes.inherit(&plan, &successor), Err(Refusal::Setup { .. })));
-        volumes.put_aside(MemberId(1), Timestamp(5)).unwrap();
+        volumes.move_to_quarantine(MemberId(1), Timestamp(5)).unwrap();
         for _ in 0..2 {
             volumes.inherit(&plan, &successor).unwrap();
             assert_eq!(volumes.check(&plan, &successor, None).lost, None);
@@ -194,7 +194,7 @@ mod tests {
         successor.has_data = false;
         successor.rendered.volumes[0].may_be_empty = true;
         successor.rendered.options.seeded_volumes.insert(name("data"));
-        volumes.put_aside(MemberId(1), Timestamp(5)).unwrap();
+        volumes.move_to_quarantine(MemberId(1), Timestamp(5)).unwrap();
         volumes.inherit(&plan, &successor).unwrap();
         assert_eq!(volumes.check(&plan, &successor, None).lost, None);
         assert!(volumes.to_seed(&plan, &successor, None, false).is_empty());
@@ -214,7 +214,7 @@ mod tests {
     fn a_successor_never_gets_an_empty_directory() {
         let (_dir, volumes, plan) = here();
         let successor = staged(&volumes, &plan, None);
-        volumes.put_aside(MemberId(1), Timestamp(5)).unwrap();
+        volumes.move_to_quarantine(MemberId(1), Timestamp(5)).unwrap();
         assert!(matches!(volumes.inherit(&plan, &successor), Err(Refusal::VolumeLost { .. })));
         volumes.purge(&volumes.quarantined(&plan.platform)[0]).unwrap();
         assert!(matches!(volumes.inherit(&plan, &successor), Err(Refusal::VolumeLost { .. })));
@@ -236,7 +236,7 @@ mod tests {
             for volume in ["data", "extra"] {
                 fs::write(data_dir(&volumes.of(old.member), volume).join("rows"), at.to_string()).unwrap();
             }
-            volumes.put_aside(old.member, Timestamp(at)).unwrap();
+            volumes.move_to_quarantine(old.member, Timestamp(at)).unwrap();
         }
         for (id, restores, expected) in [(2, Some(5), "5"), (3, Some(6), "6"), (4, None, "7")] {
             let (member, inherits, restores) = (MemberId(id), Some(old.member), restores.map(Timestamp));
@@ -257,7 +257,7 @@ mod tests {
         assert!(matches!(volumes.inherit(&plan, &kept), Err(Refusal::VolumeLost { .. })));
         volumes.prepare(&plan, &plan.members[0], None).unwrap();
         fs::write(data_dir(&volumes.of(kept.member), "data").join("rows"), "old").unwrap();
-        volumes.put_aside(kept.member, Timestamp(5)).unwrap();
+        volumes.move_to_quarantine(kept.member, Timestamp(5)).unwrap();
         volumes.inherit(&plan, &kept).unwrap();
         assert_eq!(volumes.check(&plan, &kept, None).lost, None);
         assert_eq!(volumes.read_file(kept.member, &name("data"), "rows").unwrap(), "old");

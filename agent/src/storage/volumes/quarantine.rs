@@ -107,7 +107,7 @@ mod tests {
         for (plan, at) in [(&other, 5), (&plan, 9)] {
             volumes.prepare(plan, mine, None).unwrap();
             fs::write(data_dir(&volumes.of(mine.member), "data").join("rows"), vec![7; 100_000]).unwrap();
-            volumes.put_aside(mine.member, Timestamp(at)).unwrap();
+            volumes.move_to_quarantine(mine.member, Timestamp(at)).unwrap();
         }
         let found = volumes.quarantined(&plan.platform);
         assert_eq!(

@@ -224,7 +224,7 @@ mod tests {
         symlink(dir.path(), data.join("link")).unwrap();
         rustix::fs::mknodat(rustix::fs::CWD, data.join("pipe"), rustix::fs::FileType::Fifo, Mode::RWXU, 0)
             .unwrap();
-        volumes.put_aside(MemberId(1), Timestamp(5)).unwrap();
+        volumes.move_to_quarantine(MemberId(1), Timestamp(5)).unwrap();
         (dir, volumes.read_quarantined(MemberId(1), Timestamp(5)))
     }
 

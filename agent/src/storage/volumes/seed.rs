@@ -13,7 +13,7 @@ use super::{Volumes, create_data_dir, expected, remove};
 use crate::container::profile::data_dir;
 use crate::storage::known_volumes::KnownVolumes;
 use crate::storage::unpack::unpack;
-use crate::storage::volume_check::{Found, Verdict, judge};
+use crate::storage::volume_check::{Found, Verdict, check_volume};
 
 /// Beside the data directory: the volume is not to be filled again, even if it is empty.
 const SEEDED: &str = "seeded";
@@ -33,9 +33,9 @@ impl Volumes {
     ) -> Vec<VolumeSpec> {
         let is_due = |volume: &&VolumeSpec| {
             let (expected, found) =
-                (expected(plan, member, volume, known), self.look(member.member, &volume.name));
+                (expected(plan, member, volume, known), self.inspect(member.member, &volume.name));
             let unused = matches!(found, Found::Marked { empty: true, .. }) && !expected.had_data && !lent;
-            match judge(&expected, &found) {
+            match check_volume(&expected, &found) {
                 Verdict::Make => true,
                 Verdict::Use => unused && !self.is_seeded(member.member, &volume.name),
                 Verdict::Lost(_) => false,
@@ -55,7 +55,7 @@ impl Volumes {
     /// An unnamed file on the volumes' disk, for the archive of an image's directory.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The file system returns an error.
     pub fn spool(&self) -> io::Result<File> {
         tempfile::tempfile_in(&self.members)
     }
@@ -63,7 +63,7 @@ impl Volumes {
     /// Fills a volume of [`Self::to_seed`]. Without an archive, because the image lacks the directory, it is an empty one.
     ///
     /// # Errors
-    /// The archive is invalid, the volume has data, or the system refuses.
+    /// The archive is invalid, the volume has data, or the file system returns an error.
     pub fn seed(
         &self,
         plan: &HostPlan,

@@ -10,7 +10,7 @@ use muster_model::plan::{HostPlan, MemberPlan, SharedVolume, UserIds};
 use super::{Volumes, expected};
 use crate::container::profile::data_dir;
 use crate::container::user::can_switch;
-use crate::storage::volume_check::{Verdict, judge};
+use crate::storage::volume_check::{Verdict, check_volume};
 
 impl Volumes {
     /// Why the borrower cannot mount this volume yet.
@@ -25,7 +25,7 @@ impl Volumes {
         };
         let unfilled = owner.rendered.options.seeded_volumes.contains(&volume.name)
             && !self.is_seeded(owner.member, &volume.name);
-        match judge(&expected(plan, owner, volume, None), &self.look(owner.member, &volume.name)) {
+        match check_volume(&expected(plan, owner, volume, None), &self.inspect(owner.member, &volume.name)) {
             Verdict::Lost(found) => waits(format!("found {found}")),
             Verdict::Make => waits(format!("{} has not created it yet", owner.slot)),
             Verdict::Use if unfilled => waits(format!("{} has not filled it from its image yet", owner.slot)),
@@ -37,7 +37,7 @@ impl Volumes {
     /// owner and the content are not changed.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The file system returns an error.
     pub fn admit(&self, borrower: &MemberPlan, user: UserIds, shared: &SharedVolume) -> io::Result<()> {
         let data = data_dir(&self.of(shared.owner), shared.volume.as_str());
         let (found, capabilities) = (fs::metadata(&data)?, &borrower.rendered.capabilities);

@@ -32,7 +32,7 @@ impl Volumes {
                 if recorded.is_some() {
                     fs::remove_file(record).ok();
                 }
-            } else if matches!(self.look(member.member, &name), Found::Marked { empty: false, .. }) {
+            } else if matches!(self.inspect(member.member, &name), Found::Marked { empty: false, .. }) {
                 // On a full disk the time stays unknown, so that the report does not change in every round.
                 let first =
                     || write_atomic(&record, now.0.to_string().as_bytes(), PRIVATE).ok().map(|()| now);

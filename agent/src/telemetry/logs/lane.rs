@@ -145,7 +145,7 @@ impl Lane {
         }
     }
 
-    /// Returns once the store has accepted the lines, or rejected them for good.
+    /// Returns once the store has accepted the lines, or rejected them permanently.
     async fn deliver(&self, body: Bytes, lines: u64, warned: &mut Option<Instant>) {
         let (store, began, mut backoff) = (self.target.store.address, Instant::now(), RETRY);
         let mut may_warn = || {

@@ -178,7 +178,7 @@ impl Shipper {
     async fn save(&mut self) {
         let existing: Option<Vec<String>> = {
             let state = self.shared.state();
-            state.looked.map(|_| state.seen.iter().map(|seen| seen.id.clone()).collect())
+            state.listed_at_turn.map(|_| state.seen.iter().map(|seen| seen.id.clone()).collect())
         };
         let positions = {
             let mut progress = self.shared.logs.lock();

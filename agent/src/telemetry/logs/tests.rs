@@ -206,7 +206,7 @@ async fn the_last_lines_of_a_container_that_is_removed_during_an_outage_arrive()
         host.engine.remove_by_force(slot);
     }
     host.shared.state().seen.clear();
-    host.shared.state().looked = Some(1);
+    host.shared.state().listed_at_turn = Some(1);
     shipper.save().await;
     store.accept();
     until(|| host.counters.sent.get() >= 3).await;

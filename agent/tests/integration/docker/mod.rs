@@ -163,7 +163,7 @@ impl World {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hands_of_others_are_repaired_and_foreign_things_stay() {
+async fn manual_changes_are_repaired_and_foreign_resources_are_kept() {
     let _engine = ONE_AT_A_TIME.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let ready = docker(&["version"]).and_then(|_| image(dir.path()));
@@ -228,7 +228,7 @@ async fn hands_of_others_are_repaired_and_foreign_things_stay() {
 }
 
 /// Runs a command with this input, and returns its output, errors and exit code. With `leaves`, the client disconnects.
-async fn converse(
+async fn exec_interactive(
     engine: &DockerEngine,
     words: &[&str],
     terminal: Option<Size>,
@@ -244,7 +244,7 @@ async fn converse(
     });
     let (to, mut from) = mpsc::channel(64);
     let input = stream::iter(said).chain(stays).boxed();
-    let ended = engine.converse("muster-agent-test-1-m1", &program, input, to).await;
+    let ended = engine.exec_interactive("muster-agent-test-1-m1", &program, input, to).await;
     let (mut output, mut errors) = (Vec::new(), Vec::new());
     while let Some(part) = from.recv().await {
         match part {
@@ -258,12 +258,13 @@ async fn converse(
 async fn conversations(engine: &DockerEngine) {
     let script = "echo careful >&2; cat; exit 5";
     let said = vec![Input::Data("typed\n".into()), Input::End];
-    let heard = converse(engine, &["sh", "-c", script], None, said, false).await;
+    let heard = exec_interactive(engine, &["sh", "-c", script], None, said, false).await;
     assert_eq!(heard, ("typed\n".to_owned(), "careful\n".to_owned(), Ok(5)));
     let size = Some(Size { rows: 40, columns: 100 });
-    let heard = converse(engine, &["sh", "-c", "test -t 0 && echo seen"], size, Vec::new(), false).await;
+    let heard =
+        exec_interactive(engine, &["sh", "-c", "test -t 0 && echo seen"], size, Vec::new(), false).await;
     assert_eq!(heard, ("seen\r\n".to_owned(), String::new(), Ok(0)));
-    let (_, _, ended) = converse(engine, &["sleep", "777"], None, Vec::new(), true).await;
+    let (_, _, ended) = exec_interactive(engine, &["sleep", "777"], None, Vec::new(), true).await;
     assert!(ended.unwrap_err().to_string().contains("disconnected"));
     let begun = Instant::now();
     while docker(&["top", "muster-agent-test-1-m1"]).unwrap().contains("sleep 777") {
@@ -275,7 +276,8 @@ async fn conversations(engine: &DockerEngine) {
     drop(nobody);
     let endless = stream::repeat_with(|| Input::Data(vec![b'x'; 65_536].into())).boxed();
     let left =
-        tokio::time::timeout(SOON, engine.converse("muster-agent-test-1-m1", &deaf, endless, to)).await;
+        tokio::time::timeout(SOON, engine.exec_interactive("muster-agent-test-1-m1", &deaf, endless, to))
+            .await;
     assert!(left.expect("a program that does not read keeps its operator").is_err());
     let hangs = ["sh", "-c", "sleep 778; echo never"].map(str::to_owned);
     let late = engine.exec("muster-agent-test-1-m1", &hangs, Duration::from_millis(500)).await;

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_entry_ends_by_itself() {
+    fn every_entry_expires() {
         let text = script(&HostNetwork::default(), Millis(29_500));
         assert!(text.contains("elements = { \"muster0\" timeout 30s };"), "{text}");
     }
