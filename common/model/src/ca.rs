@@ -19,7 +19,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spaces_do_not_count_and_the_order_does() {
+    fn the_fingerprint_ignores_whitespace_but_not_order() {
         assert_eq!(mark("a\nb\n"), mark(" a\r\n\nb"));
         assert_ne!(mark("a\nb\n"), mark("b\na\n"));
         assert_ne!(mark("ab"), mark("a\nb"));

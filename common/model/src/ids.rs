@@ -41,7 +41,6 @@ impl Name {
         if good { Ok(Self(value.into())) } else { Err(NameError { value: value.chars().take(80).collect() }) }
     }
 
-    /// The text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

@@ -51,7 +51,6 @@ pub enum PushState {
 }
 
 impl PushState {
-    /// All of them.
     pub const ALL: [Self; 7] =
         [Self::Asked, Self::Wanted, Self::Receiving, Self::Loading, Self::Had, Self::Loaded, Self::Failed];
 
@@ -204,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_word_is_read_again() {
+    fn push_state_names_round_trip() {
         for state in PushState::ALL {
             assert_eq!(state.word().parse(), Ok(state));
         }

@@ -48,7 +48,6 @@ pub struct Mesh {
 /// Another host in the mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshPeer {
-    /// The host.
     pub host: HostId,
     /// Its WireGuard public key, base64.
     pub public_key: String,
@@ -63,7 +62,6 @@ pub struct MeshPeer {
 /// One network on one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkPlan {
-    /// Its name.
     pub name: Name,
     /// The whole network.
     pub subnet: Ipv4Net,
@@ -105,13 +103,10 @@ pub enum Audience {
 /// Permission to reach one port of one member.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PortRule {
-    /// The network.
     pub network: Name,
     /// The member's address in it.
     pub address: Ipv4Addr,
-    /// The port.
     pub port: u16,
-    /// The protocol.
     pub protocol: Protocol,
     /// Sources allowed; a whole subnet for audience `network`.
     pub sources: Vec<Ipv4Net>,
@@ -130,6 +125,5 @@ pub const ALLOW_LISTS_FEATURE: &str = "source-allow-lists";
 pub struct AllowList {
     /// The address and port on the host.
     pub published: SocketAddr,
-    /// The sources.
     pub sources: Vec<Ipv4Net>,
 }

@@ -40,7 +40,6 @@ pub struct Report {
     pub generation: Generation,
     /// The Docker Engine.
     pub engine: EngineStatus,
-    /// The host.
     pub facts: HostFacts,
     /// Every member of the plan, and every other container of the platform that still exists.
     pub members: Vec<MemberStatus>,
@@ -134,9 +133,7 @@ impl HostFacts {
 /// The status of one member, as its agent reports it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberStatus {
-    /// Its number.
     pub member: MemberId,
-    /// Its slot.
     pub slot: Slot,
     /// The revision of the existing container.
     pub revision: Revision,
@@ -262,14 +259,11 @@ pub enum ContainerState {
         /// The exit code; `None` if the container never started.
         code: Option<i64>,
     },
-    /// Running.
     Running {
-        /// Since when.
         since: Timestamp,
     },
     /// The agent cannot or must not start it.
     Refused {
-        /// Why.
         why: Refusal,
     },
 }
@@ -280,44 +274,27 @@ pub enum ContainerState {
 pub enum Refusal {
     /// The image is not on the host.
     ImageMissing {
-        /// The image.
         image: String,
         /// Progress of the pull or copy, or why it failed; empty if the image is not pinned.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         detail: String,
     },
     /// The data directory is missing, empty or another member's.
-    VolumeLost {
-        /// What was found.
-        found: String,
-    },
+    VolumeLost { found: String },
     /// A secret has not arrived.
-    SecretMissing {
-        /// Its name.
-        name: String,
-    },
+    SecretMissing { name: String },
     /// The container failed repeatedly, and its next start is delayed.
-    BackingOff {
-        /// When.
-        until: Timestamp,
-    },
+    BackingOff { until: Timestamp },
     /// A drill delays the start.
-    Held {
-        /// When.
-        until: Timestamp,
-    },
+    Held { until: Timestamp },
     /// A guard failed, and is checked again at `until`.
     Guard {
         /// What the guard protects.
         name: String,
-        /// When.
         until: Timestamp,
     },
     /// Its network or its port rules are not in place.
-    NetworkNotReady {
-        /// What is wrong.
-        problem: String,
-    },
+    NetworkNotReady { problem: String },
     /// The disk is nearly full.
     DiskFull,
     /// Another member's volume that it mounts is not available yet.
@@ -328,27 +305,19 @@ pub enum Refusal {
         detail: String,
     },
     /// The container cannot be set up as planned, for example because its user is not in the image.
-    Setup {
-        /// What is wrong.
-        problem: String,
-    },
+    Setup { problem: String },
     /// Docker returned an error.
-    Engine {
-        /// Its message.
-        message: String,
-    },
+    Engine { message: String },
 }
 
 /// The result of one run of a probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeResult {
-    /// The probe.
     pub name: String,
     /// When it ended.
     pub at: Timestamp,
     /// How long it took, milliseconds.
     pub took_ms: u64,
-    /// The answer.
     pub answer: Answer,
 }
 
@@ -366,11 +335,8 @@ pub struct Answer {
 /// The result of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskAnswer {
-    /// The task.
     pub id: TaskId,
-    /// When.
     pub at: Timestamp,
-    /// How it ended.
     pub outcome: TaskOutcome,
 }
 
@@ -378,7 +344,6 @@ pub struct TaskAnswer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskOutcome {
-    /// Done.
     Done {
         /// The output, at most [`crate::plan::ANSWER_LEN_MAX`] bytes.
         answer: String,
@@ -389,10 +354,7 @@ pub enum TaskOutcome {
         why: String,
     },
     /// Tried and failed, or timed out.
-    Failed {
-        /// Why.
-        why: String,
-    },
+    Failed { why: String },
     /// The agent stopped during the task, which may or may not have taken effect.
     Interrupted,
 }

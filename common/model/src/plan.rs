@@ -121,9 +121,7 @@ impl HostPlan {
 /// One member on this host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberPlan {
-    /// Its slot.
     pub slot: Slot,
-    /// Its number.
     pub member: MemberId,
     /// The revision that it was rendered from.
     pub revision: Revision,
@@ -200,7 +198,6 @@ impl MemberPlan {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Run {
-    /// Running.
     Running,
     /// Stopped, its data kept.
     Stopped,
@@ -209,7 +206,6 @@ pub enum Run {
 /// A member's address in one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// The network.
     pub network: Name,
     /// The fixed address.
     pub address: Ipv4Addr,
@@ -245,7 +241,6 @@ pub struct Rendered {
     /// The tmpfs mounts in addition to `/tmp` and `/run`.
     #[serde(default)]
     pub tmpfs: Vec<TmpfsSpec>,
-    /// Limits.
     pub limits: Limits,
     /// The Linux capabilities to grant. All others are dropped.
     #[serde(default)]
@@ -350,7 +345,6 @@ pub enum OnChange {
 /// A data directory, kept under the agent's root.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeSpec {
-    /// Its name.
     pub name: Name,
     /// Absolute path in the container.
     pub path: String,
@@ -394,9 +388,7 @@ pub struct StopSpec {
 /// One port of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortSpec {
-    /// The port.
     pub port: u16,
-    /// The protocol.
     #[serde(default)]
     pub protocol: Protocol,
     /// Who may reach it.
@@ -449,20 +441,16 @@ pub enum Predicate {
     Code(i32),
     /// The value at an RFC 6901 pointer in the JSON response equals `value`.
     Equals {
-        /// The pointer.
         pointer: String,
-        /// The value.
         value: serde_json::Value,
     },
     /// The number at `pointer` is at most `value`. False if it is missing.
     AtMost {
-        /// The pointer.
         pointer: String,
         value: f64,
     },
     /// At least `at_least` elements of the array or object at `pointer` meet the condition.
     Count {
-        /// The pointer.
         pointer: String,
         /// The condition, with pointers relative to the element.
         accept: Box<Self>,
@@ -479,7 +467,6 @@ pub struct ActionSpec {
     /// Must pass immediately before the action.
     #[serde(default)]
     pub guard: Option<Guard>,
-    /// What is done.
     pub run: Act,
     pub timeout_ms: u64,
 }
@@ -491,10 +478,7 @@ pub enum Act {
     /// An HTTP request, which succeeds with a 2xx status.
     Http(HttpAsk),
     /// A command in the container, which succeeds with exit code 0.
-    Exec {
-        /// Program and arguments.
-        argv: Vec<String>,
-    },
+    Exec { argv: Vec<String> },
     /// Signal to the container's first process.
     Signal {
         /// For example `SIGHUP`.
@@ -507,7 +491,6 @@ pub enum Act {
     EtcdDelete {
         /// Members to try in turn.
         endpoints: Vec<SocketAddr>,
-        /// The key.
         key: String,
         /// The value that it must have.
         value: String,
@@ -529,7 +512,6 @@ pub struct ReleaseSpec {
     /// Passes if no acknowledged write can be lost. The agent then releases the role before it restarts the member;
     /// otherwise it restarts the member in place.
     pub guard: Guard,
-    /// The release.
     pub act: Act,
     /// Milliseconds for guard and act together.
     pub timeout_ms: u64,
@@ -540,13 +522,11 @@ pub struct ReleaseSpec {
 /// A one-time task. It has one result, and is not repeated if a crash of the agent interrupts it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Task {
-    /// Its number.
     pub id: TaskId,
     pub member: MemberId,
     /// Must pass immediately before the task, in addition to the action's own guard.
     #[serde(default)]
     pub guard: Option<Guard>,
-    /// What is done.
     pub what: TaskKind,
     /// Milliseconds from its start until it counts as failed.
     pub timeout_ms: u64,
@@ -557,25 +537,15 @@ pub struct Task {
 #[serde(rename_all = "snake_case")]
 pub enum TaskKind {
     /// The member's action of this name.
-    Action {
-        /// Its name.
-        name: String,
-    },
+    Action { name: String },
     /// An unnamed action with parameters, such as the candidate of a switchover.
-    Act {
-        /// What.
-        act: Act,
-    },
+    Act { act: Act },
     /// Runs a command in the running container and returns its output.
-    Exec {
-        /// Program and arguments.
-        argv: Vec<String>,
-    },
+    Exec { argv: Vec<String> },
     /// Runs a separate container on the volumes of a stopped member and returns its output.
     OneShot {
         /// Defaults to the member's image.
         image: Option<String>,
-        /// Program and arguments.
         command: Vec<String>,
         /// Mounts an empty tmpfs in place of each volume, so the member may keep running.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -583,7 +553,6 @@ pub enum TaskKind {
     },
     /// Reads the start of a file in one of the member's volumes.
     ReadFile {
-        /// The volume.
         volume: Name,
         /// A path that must stay inside the volume.
         path: String,
@@ -598,19 +567,12 @@ pub enum TaskKind {
         hold_ms: u64,
     },
     /// A drill's fault: freezes every process of the container. The agent resumes them after `for_ms`.
-    Freeze {
-        /// Milliseconds.
-        for_ms: u64,
-    },
+    Freeze { for_ms: u64 },
     /// A drill's fault that simulates a power loss: all members of the host are killed and partitioned, and the agent stops
     /// its heartbeats. The agent recovers after `for_ms`.
-    KillHost {
-        /// Milliseconds.
-        for_ms: u64,
-    },
+    KillHost { for_ms: u64 },
     /// A drill's fault that starts after [`HOST_FAULT_DELAY`]. Needs [`HOST_FAULTS_FEATURE`].
     HostFault {
-        /// The fault.
         fault: HostFault,
         /// Its duration in milliseconds.
         for_ms: u64,

@@ -51,11 +51,9 @@ pub struct Span {
     pub parent: Option<[u8; 8]>,
     /// What was done.
     pub name: String,
-    /// When it began.
     pub start: Timestamp,
     /// When it ended.
     pub end: Timestamp,
-    /// Its attributes.
     pub attributes: Vec<(&'static str, String)>,
     /// The code of its failure.
     pub error: Option<String>,

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_and_invented_methods_are_named() {
+    fn missing_and_superfluous_rows_are_reported() {
         let apply = ("/muster.control.v1.Control/Apply", Rule::roles(&[]));
         let table = AccessTable::new(&[apply, ("/muster.control.v1.Control/Plans", Rule::anyone())]).unwrap();
         let error = assert_complete(&table, &descriptors()).unwrap_err().to_string();

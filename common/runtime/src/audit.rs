@@ -14,7 +14,6 @@ pub struct Refusal {
     pub identity: Option<Identity>,
     /// The method, as `/package.Service/Method`; `None` if the handshake failed.
     pub method: Option<String>,
-    /// Why.
     pub reason: String,
 }
 

@@ -81,7 +81,7 @@ impl Ca {
     /// Creates a self-signed CA that is valid for ten years.
     ///
     /// # Errors
-    /// The system has no randomness.
+    /// The random number generator fails.
     pub fn create(platform: &Name, now_ms: u64) -> Result<Self, CaError> {
         let key = NodeKey::generate()?;
         let pair = key.into_pair();
@@ -133,7 +133,7 @@ impl Ca {
     /// Reads what [`Self::store`] wrote.
     ///
     /// # Errors
-    /// A file is missing, exposed or malformed.
+    /// A file is missing, accessible to others, or malformed.
     pub fn load(dir: &Path) -> Result<Self, CaError> {
         let pem = state_dir::read_text(&dir.join(CERT_FILE))?;
         let key = NodeKey::load(&dir.join(KEY_FILE))?;
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leaf_says_what_the_ca_decided_and_nothing_the_request_asked_for() {
+    fn a_leaf_takes_only_its_key_from_the_request() {
         let ca = Ca::create(&name("shop"), NOW).unwrap();
         let key = NodeKey::generate().unwrap();
         // The request asks for another name.
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_serial_as_of_the_same_time_says_the_same() {
+    fn reissuing_with_the_same_serial_and_time_is_idempotent() {
         let ca = Ca::create(&name("shop"), NOW).unwrap();
         let csr = NodeKey::generate().unwrap().csr(&name("x")).unwrap();
         let life = Duration::from_secs(60);

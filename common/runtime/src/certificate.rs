@@ -31,7 +31,6 @@ pub enum CertificateError {
 /// The facts in a leaf certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerCertificate {
-    /// Who it is for.
     pub identity: Identity,
     /// Serial number, lower-case hex.
     pub serial: String,
@@ -179,11 +178,11 @@ fn identity(cert: &X509Certificate<'_>) -> Result<Identity, CertificateError> {
 }
 
 fn issuer(cert: &X509Certificate<'_>) -> String {
-    let said = cert.extensions().iter().find_map(|extension| match extension.parsed_extension() {
-        ParsedExtension::AuthorityKeyIdentifier(said) => said.key_identifier.as_ref(),
+    let authority = cert.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::AuthorityKeyIdentifier(authority) => authority.key_identifier.as_ref(),
         _ => None,
     });
-    said.map(|key| hex::encode(key.0)).unwrap_or_default()
+    authority.map(|key| hex::encode(key.0)).unwrap_or_default()
 }
 
 /// A time before 1970 counts as 1970.

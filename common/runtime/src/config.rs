@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn all_mistakes_are_told_at_once() {
+    fn all_errors_are_reported_together() {
         let error = read("peers = [\"x\"]\nlisten_on = 3\n[a]\nb=1", &[]).unwrap_err().to_string();
         for part in [
             "`listen` is missing",

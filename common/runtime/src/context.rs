@@ -15,16 +15,12 @@ use crate::tls::{Credentials, CredentialsError, PinnedKeys, Tls, Trust, TrustErr
 /// Why a context cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ContextError {
-    /// The file.
     #[error(transparent)]
     File(#[from] StateError),
-    /// Its key.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// Its certificate.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// Its CA.
     #[error(transparent)]
     Trust(#[from] TrustError),
 }

@@ -24,7 +24,7 @@ use crate::tls::UnknownCa;
 const HANDSHAKE: Duration = Duration::from_secs(3);
 
 /// The delay between concurrent connection attempts to one address.
-const BESIDE: Duration = Duration::from_millis(500);
+const ATTEMPT_DELAY: Duration = Duration::from_millis(500);
 
 /// The number of known addresses that are kept when a new one is added.
 const ENDPOINTS_MAX: usize = 16;
@@ -195,14 +195,14 @@ async fn connect(
     address: &str,
     tls: &Arc<ClientConfig>,
 ) -> io::Result<(TlsStream<net::Stream>, PeerCertificate)> {
-    let beside = |after| async move {
+    let delayed = |after| async move {
         tokio::time::sleep(after).await;
         connect_once(address, tls).await
     };
     tokio::select! {
         first = connect_once(address, tls) => first,
-        second = beside(BESIDE) => second,
-        third = beside(BESIDE * 2) => third,
+        second = delayed(ATTEMPT_DELAY) => second,
+        third = delayed(ATTEMPT_DELAY * 2) => third,
     }
 }
 

@@ -43,9 +43,7 @@ impl Kept {
 /// One host's knowledge of its platform. It has no `Debug`, because it contains secrets.
 #[derive(Serialize, Deserialize)]
 pub struct HostBundle {
-    /// The host.
     pub host: HostId,
-    /// Its name.
     pub name: Name,
     /// The platform's random id.
     pub platform_id: String,

@@ -31,7 +31,6 @@ impl Sha256Hex {
         Self(hex::encode(Sha256::digest(bytes)))
     }
 
-    /// The text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -87,10 +86,9 @@ impl From<Sha256Hex> for String {
 /// Why a key could not be made or used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// The key material is not a P-256 key, or the system has no randomness.
+    /// The key material is not a P-256 key, or the random number generator fails.
     #[error("key: {0}")]
     Key(#[from] rcgen::Error),
-    /// The file.
     #[error(transparent)]
     State(#[from] StateError),
     /// TLS cannot sign with it.
@@ -105,7 +103,7 @@ impl NodeKey {
     /// A new random key.
     ///
     /// # Errors
-    /// The system has no randomness.
+    /// The random number generator fails.
     pub fn generate() -> Result<Self, KeyError> {
         Ok(Self(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?))
     }
@@ -113,7 +111,7 @@ impl NodeKey {
     /// Reads a PKCS#8 PEM file that only its owner may read.
     ///
     /// # Errors
-    /// It is missing, exposed, or not a P-256 key.
+    /// It is missing, accessible to others, or not a P-256 key.
     pub fn load(path: &Path) -> Result<Self, KeyError> {
         let content = state_dir::read_private(path)?;
         let pem = std::str::from_utf8(content.expose()).map_err(|e| StateError::invalid(path, e))?;
@@ -131,7 +129,7 @@ impl NodeKey {
     /// Writes it, mode 0600, into a directory of mode 0700.
     ///
     /// # Errors
-    /// The file cannot be written, or the directory is exposed.
+    /// The file cannot be written, or the directory is accessible to others.
     pub fn store(&self, path: &Path) -> Result<(), KeyError> {
         if let Some(parent) = path.parent() {
             state_dir::create_private_dir(parent)?;

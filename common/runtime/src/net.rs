@@ -60,7 +60,7 @@ impl Listener {
         };
         let (stream, peer) = listener.accept().await?;
         // A socket that is already dead fails later anyway.
-        hurry(&stream).ok();
+        set_low_latency(&stream).ok();
         Ok((Either::Left(stream), peer))
     }
 }
@@ -78,7 +78,7 @@ pub async fn connect(address: &str, deadline: Duration) -> io::Result<Stream> {
     let resolved =
         tokio::time::timeout(deadline, tokio::net::lookup_host(address)).await.map_err(timed_out)??;
     let stream = tokio::time::timeout(deadline, first_to_connect(resolved)).await.map_err(timed_out)??;
-    hurry(&stream)?;
+    set_low_latency(&stream)?;
     Ok(Either::Left(stream))
 }
 
@@ -109,7 +109,7 @@ pub fn name_servers(read: impl Fn(&str) -> String) -> Vec<IpAddr> {
 
 /// Disables Nagle's algorithm and exponential retransmission backoff, for the sake of heartbeats. With backoff, the sixth
 /// retransmission would come after 12 s, when the host already counts as down.
-fn hurry(stream: &TcpStream) -> io::Result<()> {
+fn set_low_latency(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     #[cfg(target_os = "linux")]
     rustix::net::sockopt::set_tcp_thin_linear_timeouts(stream, true)?;
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connects_to_a_listener_and_not_to_nobody() {
+    async fn connects_only_to_a_listening_port() {
         let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (_client, server) = tokio::join!(connect(&address, Duration::from_secs(5)), listener.accept());

@@ -19,7 +19,7 @@ pub enum SealError {
     /// The key file.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The system has no randomness.
+    /// The random number generator fails.
     #[error("cannot generate random bytes: {0}")]
     Random(std::io::Error),
     /// The value is truncated, modified, of another version, or was sealed with another key or context.
@@ -38,7 +38,7 @@ impl SealKey {
     /// A new random key.
     ///
     /// # Errors
-    /// The system has no randomness.
+    /// The random number generator fails.
     pub fn generate() -> Result<Self, SealError> {
         Ok(Self(Secret::random().map_err(SealError::Random)?))
     }
@@ -58,7 +58,7 @@ impl SealKey {
     /// Reads a key file.
     ///
     /// # Errors
-    /// It is missing, exposed, or not 32 bytes in hex.
+    /// It is missing, accessible to others, or not 32 bytes in hex.
     pub fn load(path: &Path) -> Result<Self, SealError> {
         let content = state_dir::read_private(path)?;
         let mut key = [0_u8; 32];
@@ -82,7 +82,7 @@ impl SealKey {
     /// Encrypts `plain` with `context` as associated data. Decryption requires the same context.
     ///
     /// # Errors
-    /// The system has no randomness.
+    /// The random number generator fails.
     pub fn seal(&self, plain: &[u8], context: &[u8]) -> Result<Vec<u8>, SealError> {
         let mut nonce = [0_u8; NONCE];
         getrandom::fill(&mut nonce).map_err(|e| SealError::Random(std::io::Error::other(e)))?;

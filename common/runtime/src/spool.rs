@@ -14,10 +14,10 @@ use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 
 /// How long an interrupted push can be resumed.
-const KEPT: Duration = Duration::from_secs(3600);
+const RESUMABLE_FOR: Duration = Duration::from_secs(3600);
 /// The disk usage in percent that an archive or image must not exceed. The disk may also hold the Raft log, and at 95 % a
 /// host takes no new work.
-const FULLEST: u64 = 90;
+const DISK_USAGE_MAX: u64 = 90;
 const SUFFIX: &str = ".part";
 
 /// A directory of archives, named by their digests.
@@ -152,7 +152,7 @@ fn digest_of(path: &Path) -> io::Result<String> {
 
 /// A modification time in the future, after the clock was set back, does not count as old.
 fn is_old(changed: SystemTime) -> bool {
-    changed.elapsed().is_ok_and(|age| age > KEPT)
+    changed.elapsed().is_ok_and(|age| age > RESUMABLE_FOR)
 }
 
 /// Checks that the file system of `path` has space for `more` bytes.
@@ -167,7 +167,7 @@ pub fn room(path: &Path, more: u64) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the disk of {} has {} MiB free, and another {} MiB would fill more than {FULLEST} % of it: free \
+        "the disk of {} has {} MiB free, and another {} MiB would fill more than {DISK_USAGE_MAX} % of it: free \
          some space",
         path.display(),
         free >> 20,
@@ -176,7 +176,8 @@ pub fn room(path: &Path, more: u64) -> Result<(), String> {
 }
 
 const fn fits(used: u64, free: u64, more: u64) -> bool {
-    more <= free && used.saturating_add(more) <= (used.saturating_add(free) / 100).saturating_mul(FULLEST)
+    more <= free
+        && used.saturating_add(more) <= (used.saturating_add(free) / 100).saturating_mul(DISK_USAGE_MAX)
 }
 
 #[cfg(test)]

@@ -15,7 +15,6 @@ const READ_MAX: u64 = 64 * 1024 * 1024;
 pub enum StateError {
     #[error("{}: {source}", path.display())]
     Io {
-        /// Which file.
         path: PathBuf,
         #[source]
         source: io::Error,
@@ -23,7 +22,6 @@ pub enum StateError {
     /// Its group or other users have access to it.
     #[error("{} has mode {mode:o}, but only its owner may have access; run `chmod go= {}`", path.display(), path.display())]
     Exposed {
-        /// Which file.
         path: PathBuf,
         /// Its mode bits.
         mode: u32,
@@ -31,7 +29,6 @@ pub enum StateError {
     /// Another user owns it.
     #[error("{} is owned by user {owner}, but this process runs as user {expected}", path.display())]
     Foreign {
-        /// Which file.
         path: PathBuf,
         /// The owner's UID.
         owner: u32,
@@ -40,18 +37,10 @@ pub enum StateError {
     },
     /// Another process uses the directory.
     #[error("{} is in use by another process", path.display())]
-    InUse {
-        /// Which directory.
-        path: PathBuf,
-    },
+    InUse { path: PathBuf },
     /// The file's content or name is invalid.
     #[error("{}: {reason}", path.display())]
-    Invalid {
-        /// Which file.
-        path: PathBuf,
-        /// What is wrong.
-        reason: String,
-    },
+    Invalid { path: PathBuf, reason: String },
 }
 
 impl StateError {
@@ -212,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_readable_secret_is_refused_with_the_remedy() {
+    fn a_readable_secret_is_rejected_with_a_hint() {
         let dir = scratch();
         let path = dir.path().join("key");
         write_atomic(&path, b"x", 0o644).unwrap();
@@ -221,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_has_one_user_and_no_onlookers() {
+    fn a_state_directory_is_locked_and_private() {
         let dir = scratch();
         let path = dir.path().join("state");
         let held = StateDir::open(&path).unwrap();

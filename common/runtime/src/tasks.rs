@@ -35,10 +35,7 @@ pub enum TaskFailure {
     },
     /// Tasks did not end in time and were aborted.
     #[error("tasks did not stop within {deadline:?}: {}", names.join(", "))]
-    Unfinished {
-        deadline: Duration,
-        names: Vec<&'static str>,
-    },
+    Unfinished { deadline: Duration, names: Vec<&'static str> },
 }
 
 /// Named tasks that live and end together. Cloning gives another handle to the same group.
@@ -222,7 +219,7 @@ mod tests {
     const SOON: Duration = Duration::from_secs(5);
 
     #[tokio::test]
-    async fn failure_of_a_vital_task_ends_the_group_and_is_told() {
+    async fn a_critical_failure_ends_the_group_and_is_returned() {
         let group = TaskGroup::new();
         let token = group.token();
         group.spawn("waits", OnError::Log, async move {
@@ -236,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn panic_of_a_lesser_task_is_survived() {
+    async fn the_group_survives_a_panic_of_a_noncritical_task() {
         let group = TaskGroup::new();
         group.spawn("clumsy", OnError::Log, async {
             if group_is_unlucky() {

@@ -32,11 +32,7 @@ pub enum Format {
 pub enum TelemetryError {
     /// The filter is invalid.
     #[error("{FILTER_VARIABLE}=`{value}`: {reason}; example: `info,muster_agent=debug`")]
-    Filter {
-        value: String,
-        /// What is wrong.
-        reason: String,
-    },
+    Filter { value: String, reason: String },
     /// It was set up before.
     #[error("logging is already initialized")]
     Twice,
@@ -133,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_cannot_steer_a_terminal() {
+    fn control_characters_are_escaped() {
         let event = "x \u{1b}[2J\u{7}\u{9b}31m\u{0}\ty\n";
         assert_eq!(written(event.as_bytes()), b"x \\u001b[2J\\u0007\\u009b31m\\u0000\ty\n");
         assert_eq!(written("x \u{202e}y\u{200f}\n".as_bytes()), b"x \\u202ey\\u200f\n");

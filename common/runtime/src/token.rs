@@ -69,7 +69,7 @@ impl JoinToken {
     /// A new token with 256 random bits.
     ///
     /// # Errors
-    /// The system has no randomness.
+    /// The random number generator fails.
     pub fn generate(kind: TokenKind, ca: CaDigest) -> std::io::Result<Self> {
         Ok(Self::with_secret(kind, ca, Secret::random()?))
     }

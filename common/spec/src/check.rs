@@ -49,35 +49,38 @@ pub(crate) fn check(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
 fn too_many(spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
     let counts =
         [("networks", spec.networks.len(), NETWORKS_MAX), ("services", spec.services.len(), SERVICES_MAX)];
-    let told = |(what, count, most): (&str, usize, usize)| {
+    let diagnostic = |(what, count, most): (&str, usize, usize)| {
         places.diagnostic(
             what,
             format!("too many {what} ({count}); the limit is {most}"),
             "split the platform",
         )
     };
-    counts.into_iter().filter(|(_, count, most)| count > most).map(told).collect()
+    counts.into_iter().filter(|(_, count, most)| count > most).map(diagnostic).collect()
 }
 
 /// Reports fields that must be mappings but are not. Serde would accept a list, and assign its items to fields by position.
 pub(crate) fn not_mappings(value: &Value, places: &Places) -> Vec<Diagnostic> {
     let mut found = Vec::new();
-    let mut judge = |path: String, value: &Value| {
+    let mut require_mapping = |path: String, value: &Value| {
         if !value.is_object() {
             let help = "add indented `field: value` lines below it, or remove it";
             found.push(places.diagnostic(&path, "expected a mapping", help));
         }
     };
     for key in ["backup", "host_mounts", "images", "sized_for"] {
-        value.get(key).into_iter().for_each(|section| judge(key.to_owned(), section));
+        value.get(key).into_iter().for_each(|section| require_mapping(key.to_owned(), section));
     }
     for key in ["drills", "mesh", "networks", "notify", "secrets", "services"] {
         let Some(section) = value.get(key) else { continue };
-        judge(key.to_owned(), section);
+        require_mapping(key.to_owned(), section);
         for (name, entry) in section.as_object().into_iter().flatten().filter(|_| key != "mesh") {
-            judge(format!("{key}.{name}"), entry);
+            require_mapping(format!("{key}.{name}"), entry);
             for below in ["place", "resources", "update"].iter().filter(|_| key == "services") {
-                entry.get(below).into_iter().for_each(|v| judge(format!("{key}.{name}.{below}"), v));
+                entry
+                    .get(below)
+                    .into_iter()
+                    .for_each(|v| require_mapping(format!("{key}.{name}.{below}"), v));
             }
         }
     }

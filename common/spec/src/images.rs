@@ -6,7 +6,7 @@ use muster_model::view::Diagnostic;
 
 use crate::places::Places;
 
-/// Most registries with mirrors, and most mirrors of one.
+/// The maximum number of registries with mirrors, and of mirrors of one.
 const REGISTRIES_MAX: usize = 16;
 const MIRRORS_MAX: usize = 4;
 const PREFIX_HELP: &str =

@@ -3,10 +3,10 @@
 /// Longest spec file, in bytes.
 pub const SPEC_LEN_MAX: usize = 256 * 1024;
 
-/// Most services in one file.
+/// The maximum number of services in one file.
 pub const SERVICES_MAX: usize = 500;
 
-/// Most networks in one file: each is compared with all others.
+/// The maximum number of networks in one file: each is compared with all others.
 pub const NETWORKS_MAX: usize = 500;
 
 /// The maximum number of keys and values, including the copies for anchors and aliases.
@@ -27,7 +27,7 @@ pub const KEY_LEN_MAX: usize = 256;
 /// The maximum number of errors reported at once.
 pub const MISTAKES_MAX: usize = 100;
 
-/// Most characters of a message or path that are shown.
+/// The maximum number of characters of a message or path that are shown.
 pub const TEXT_SHOWN: usize = 300;
 
 /// The maximum length in bytes of a word for which a correction is suggested.

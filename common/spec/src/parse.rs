@@ -20,7 +20,6 @@ const MISTYPED_MAX: usize = 10;
 /// A spec that follows all rules that need no knowledge of kinds.
 #[derive(Debug, Clone)]
 pub struct Parsed {
-    /// The spec.
     pub spec: PlatformSpec,
     /// The source positions of its fields, for the kinds' diagnostics.
     pub places: Places,
@@ -229,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_types_in_several_entries_are_told_at_once() {
+    fn type_errors_in_several_entries_are_reported_together() {
         let service = |name: &str| format!("  {name}:\n    kind: app\n    update:\n      soak: 30\n");
         let mesh = "muster: 1\nplatform: p\nmesh:\n  mtu: big\n  port: wide\n";
         let found = parse(&format!("{mesh}services:\n{}{}", service("a"), service("b"))).unwrap_err();
@@ -259,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_a_file_passes_is_told() {
+    fn an_exceeded_limit_is_reported() {
         let anchors: String = (0..30).map(|level| format!("&a{level} [")).collect();
         for (yaml, limit) in [
             (format!("x: {}{}\n", "[".repeat(10_000), "]".repeat(10_000)), "the limit is 40 levels"),

@@ -8,7 +8,7 @@ use crate::limits::WORD_MAX;
 /// Fields whose text is usually read by a shell, which does expand these forms.
 const SCRIPTS: [&str; 4] = ["command", "entrypoint", "argv", "files"];
 const OPERATORS: [&str; 8] = [":-", ":?", ":+", ":=", "-", "?", "+", "="];
-/// Most fields that a plan warns of.
+/// The maximum number of fields that a plan warns of.
 const WARNINGS_MAX: usize = 20;
 
 /// The name and the operator of the first `${NAME:-default}` or similar form in a text.

@@ -24,7 +24,6 @@ pub struct Assignment {
 pub struct Order {
     /// Identifies it in reports. [`Work`] can change under the same number without a restart.
     pub number: u64,
-    /// What to do.
     pub work: Work,
 }
 
@@ -81,7 +80,6 @@ pub enum Work {
 pub struct Source {
     /// The service that was backed up.
     pub service: Name,
-    /// Its lineage.
     pub lineage: String,
     /// The backup to start from. Absent: the newest one that suits `target`.
     pub backup: Option<String>,

@@ -51,7 +51,6 @@ pub struct PlatformExport {
 pub struct ExportedHost {
     /// Its failure domain.
     pub zone: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// In Docker's spelling.
     pub architecture: String,
@@ -62,7 +61,6 @@ pub struct ExportedHost {
 /// A secret with its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportedSecret {
-    /// The value.
     pub value: HexSecret,
     /// For a gateway's certificate or account: its origin and dates, in the coordinator's format.
     #[serde(default, skip_serializing_if = "Value::is_null")]
@@ -106,7 +104,6 @@ pub struct RepositoryAccess {
     pub access_key: HexSecret,
     /// The repository's secret key.
     pub secret_key: HexSecret,
-    /// The passphrase.
     pub passphrase: HexSecret,
 }
 
@@ -134,7 +131,6 @@ impl RepositoryAccess {
 /// The output of a `muster-backup` command that failed.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct CommandFailure {
-    /// Why.
     pub error: BackupError,
 }
 

@@ -48,7 +48,6 @@ pub fn check_layers(layers: &[String]) -> Result<(), String> {
 /// An OCI image manifest.
 #[derive(Debug, Deserialize)]
 pub struct Manifest {
-    /// The configuration.
     pub config: Descriptor,
     /// The layers, lowest first.
     pub layers: Vec<Descriptor>,
@@ -59,7 +58,7 @@ pub struct Manifest {
 pub struct Descriptor {
     /// `sha256:...`.
     pub digest: String,
-    /// Bytes.
+    /// In bytes.
     pub size: u64,
 }
 

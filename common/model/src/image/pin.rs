@@ -204,7 +204,6 @@ impl MemberImages {
 /// Credentials for a registry, as JSON in a sealed secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegistryLogin {
-    /// The user.
     pub username: String,
     /// The password or access token.
     pub password: String,

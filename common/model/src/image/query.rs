@@ -34,7 +34,6 @@ pub enum ImageQuery {
     Resolve {
         /// Registry and path.
         repository: String,
-        /// The tag.
         tag: String,
         /// Credentials for that registry.
         login: Option<RegistryLogin>,
@@ -66,7 +65,6 @@ pub enum ImageQuery {
 /// The images of one host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
-    /// All of them.
     pub images: Vec<LocalImage>,
     /// What the requested names stand for here.
     pub names: BTreeMap<String, NamedImage>,
@@ -157,7 +155,7 @@ pub struct Manifest {
 pub struct Exported {
     /// SHA-256, hex.
     pub sha256: String,
-    /// Bytes.
+    /// In bytes.
     pub size: u64,
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Most lines of a [`Failure`].
+/// The maximum number of lines of a [`Failure`].
 pub const FAILURE_LINES_MAX: usize = 10;
 /// Longest line of a [`Failure`], in characters.
 pub const FAILURE_LINE_LEN_MAX: usize = 240;

@@ -16,21 +16,14 @@ pub enum Ask {
     /// Sends one HTTP request to several addresses concurrently. Returns a JSON object with the body of each 2xx response by
     /// name, parsed if it is JSON.
     HttpEach {
-        /// The request.
         ask: HttpAsk,
         /// Addresses by name.
         at: BTreeMap<String, Ipv4Addr>,
     },
     /// Checks that a TCP connection can be opened.
-    Tcp {
-        /// The port.
-        port: u16,
-    },
+    Tcp { port: u16 },
     /// Runs a command in the container. Returns its exit code and output.
-    Exec {
-        /// Program and arguments.
-        argv: Vec<String>,
-    },
+    Exec { argv: Vec<String> },
     /// One SQL statement. Returns the first row as a JSON array of strings.
     Sql(SqlAsk),
     /// Redis commands. Returns a JSON object with each reply under the name of its call.
@@ -40,7 +33,6 @@ pub enum Ask {
     EtcdRange {
         /// Members to try in turn.
         endpoints: Vec<SocketAddr>,
-        /// The prefix.
         prefix: String,
     },
     /// Reads an etcd key, sends the request, then reads etcd's revision. Returns a JSON object with `value`, `mod_revision`,
@@ -48,9 +40,7 @@ pub enum Ask {
     EtcdThenHttp {
         /// Members to try in turn.
         endpoints: Vec<SocketAddr>,
-        /// The key.
         key: String,
-        /// The request.
         then: HttpAsk,
     },
     /// A signed request to an S3 server.
@@ -62,7 +52,6 @@ pub enum Ask {
 /// An S3 request and its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct S3Ask {
-    /// The port.
     pub port: u16,
     /// The access key.
     pub user: String,
@@ -70,7 +59,6 @@ pub struct S3Ask {
     /// default login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
-    /// What.
     pub what: S3What,
 }
 
@@ -132,7 +120,6 @@ pub const REDIRECT_PREFIX: &str = "muster-location: ";
 pub struct HttpAsk {
     /// `GET`, `POST`, ...
     pub method: String,
-    /// The port.
     pub port: u16,
     /// Path and query.
     pub path: String,
@@ -155,15 +142,11 @@ pub struct HttpAsk {
 pub struct SqlAsk {
     /// The protocol spoken.
     pub engine: SqlEngine,
-    /// The port.
     pub port: u16,
-    /// Login.
     pub user: String,
     /// Name of the secret that is the password.
     pub secret: String,
-    /// Database.
     pub database: String,
-    /// The statement.
     pub statement: String,
 }
 
@@ -171,16 +154,13 @@ pub struct SqlAsk {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SqlEngine {
-    /// PostgreSQL.
     Postgres,
 }
 
 /// Redis commands, sent in order. A failure does not stop later commands, but fails the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RespAsk {
-    /// The port.
     pub port: u16,
-    /// Login.
     pub user: String,
     /// Name of the secret that is the password.
     pub secret: String,

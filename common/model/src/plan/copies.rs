@@ -60,7 +60,6 @@ pub enum CopyStage {
 pub struct SendOrder {
     /// The receiver's mesh address.
     pub to: Ipv4Addr,
-    /// The stage.
     pub stage: CopyStage,
     /// Absent if the copy is only for a move.
     pub schedule: Option<CopySchedule>,

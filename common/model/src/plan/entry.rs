@@ -22,9 +22,8 @@ pub const ENTRY_UNUSABLE: &str = "entry-unusable";
 /// An address that moves between the hosts of a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FloatingAddress {
-    /// The address.
     pub address: Ipv4Addr,
-    /// For ARP; absent = the interface whose subnet contains the address.
+    /// For ARP; by default, the interface whose subnet contains the address.
     pub interface: Option<String>,
     /// What this host does with it.
     pub role: FloatingRole,

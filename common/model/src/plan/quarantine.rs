@@ -94,7 +94,6 @@ impl Quarantined {
 /// An operator's request to delete from the quarantine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Purge {
-    /// The member.
     pub member: MemberId,
     /// Only the directory with this [`Quarantined::since`]. Absent: all that this platform's member left.
     pub since: Option<Timestamp>,

@@ -21,12 +21,12 @@ pub struct SetupAsk {
     pub id: String,
     /// The port of the API, which speaks plain HTTP and JSON.
     pub port: u16,
-    /// How a bearer token is obtained; absent = requests carry none.
+    /// How a bearer token is obtained; if `None`, requests carry none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<SetupToken>,
     /// The steps, in order.
     pub steps: Vec<SetupStep>,
-    /// Where the objects that steps create are recorded; absent = nothing is ever revoked.
+    /// Where the objects that steps create are recorded; if `None`, nothing is ever revoked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ledger: Option<Box<SetupLedger>>,
 }
@@ -66,9 +66,7 @@ pub struct SetupRevocation {
 pub struct SetupRequest {
     /// The method. `PUT` sends the object at `path` with `body` merged in.
     pub method: SetupRequestMethod,
-    /// The path.
     pub path: String,
-    /// The body.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub body: Value,
 }
@@ -112,7 +110,7 @@ pub struct SetupStep {
     /// The fields that the spec owns. They are sent on creation, and restored through `update`.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub fields: Map<String, Value>,
-    /// The request that creates it; absent = it must exist.
+    /// The request that creates it; if `None`, it must exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub create: Option<SetupCreate>,
     /// The path of a PUT request that takes the object with `fields` merged in. `{id}` is the object's `id`.
@@ -130,10 +128,8 @@ pub struct SetupStep {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetupCreate {
-    /// The method.
     #[serde(default)]
     pub method: SetupMethod,
-    /// The path.
     pub path: String,
     /// Initial content, to which `match` and `fields` are added unless it is a list. `{"$id": NAME}` stands for a saved `id`.
     #[serde(default, skip_serializing_if = "Value::is_null")]

@@ -27,7 +27,6 @@ pub struct Repository {
 /// Why a text is not a repository's address. It never quotes the text, which may contain credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InvalidRepository {
-    /// What is wrong.
     pub message: &'static str,
     /// How to fix it.
     pub help: &'static str,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::Millis;
 
-/// Most digits of a fraction that are read. Later ones are worth less than a byte or a millisecond.
+/// The maximum number of digits of a fraction that are read. Later ones are worth less than a byte or a millisecond.
 const FRACTION_DIGITS: usize = 18;
 
 /// Splits a decimal number off the start of a text: its digits before and after the point, and the rest.

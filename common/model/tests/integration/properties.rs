@@ -117,7 +117,7 @@ fn names_sizes_and_spans_are_read_as_they_are_printed() {
 }
 
 #[test]
-fn a_condition_of_any_form_is_asked_of_any_answer() {
+fn any_predicate_evaluates_on_any_response() {
     let conditions: Vec<Vec<u8>> = target("predicate").seeds();
     let answers = vec![
         br#"{"members":[{"role":"sync_standby","state":"streaming","lag":0},{"role":"leader"}]}"#.to_vec(),

@@ -64,14 +64,14 @@ struct Entry {
 
 /// A connection's registration, which is removed on drop.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct Registration {
     connections: Arc<Connections>,
     id: u64,
     /// Cancelled when the connection must be closed.
     pub close: CancellationToken,
 }
 
-impl Drop for Place {
+impl Drop for Registration {
     fn drop(&mut self) {
         self.connections.state().open.remove(&self.id);
     }
@@ -122,7 +122,11 @@ impl Connections {
 
     /// Registers a connection, or names the limit that it exceeds. Connections with the same key share their limits on large
     /// requests and unread responses. `now` is the wall time in Unix milliseconds and the monotonic time.
-    pub fn admit(self: &Arc<Self>, peer: &mut Peer, now: (u64, Duration)) -> Result<Place, &'static str> {
+    pub fn admit(
+        self: &Arc<Self>,
+        peer: &mut Peer,
+        now: (u64, Duration),
+    ) -> Result<Registration, &'static str> {
         let mut state = self.state();
         if state.open.len() >= self.limits.connections {
             return Err("too many connections");
@@ -150,7 +154,7 @@ impl Connections {
             expired_when_opened: peer.certificate.as_ref().is_some_and(|c| c.expired(now.0)),
         };
         state.open.insert(id, entry);
-        Ok(Place { connections: Arc::clone(self), id, close })
+        Ok(Registration { connections: Arc::clone(self), id, close })
     }
 
     /// Closes connections that are revoked, have expired since they opened, or have been anonymous for too long. One that
@@ -211,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_expired_from_the_start_may_stay_to_renew() {
+    fn a_connection_opened_with_an_expired_certificate_stays_open() {
         let name = |text| muster_model::ids::Name::new(text).unwrap();
         let identity = crate::identity::Identity {
             platform: name("shop"),

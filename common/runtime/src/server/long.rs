@@ -20,13 +20,13 @@ use super::{Peer, unread};
 pub(super) const SHORT: usize = 8 * 1024;
 
 /// Acquired when a request becomes large, and released once it has been both read and handled.
-type Place = Arc<OnceLock<OwnedSemaphorePermit>>;
+type Permit = Arc<OnceLock<OwnedSemaphorePermit>>;
 
 /// Applies the limits to all routes.
 #[derive(Debug, Clone)]
-pub(super) struct LongLimit(pub Routes);
+pub(super) struct LargeRequestLimit(pub Routes);
 
-impl Service<http::Request<Body>> for LongLimit {
+impl Service<http::Request<Body>> for LargeRequestLimit {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
@@ -38,30 +38,30 @@ impl Service<http::Request<Body>> for LongLimit {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         // An anonymous request already holds a permit, whatever its size.
         let peer = request.extensions().get::<Peer>().filter(|peer| peer.certificate.is_some());
-        let Some((places, room)) = peer.map(|peer| (Arc::clone(&peer.calls), Arc::clone(&peer.unread)))
+        let Some((permits, budget)) = peer.map(|peer| (Arc::clone(&peer.calls), Arc::clone(&peer.unread)))
         else {
             return Box::pin(self.0.call(request));
         };
-        let place = Place::default();
-        let taken = Arc::clone(&place);
-        let answer = self.0.call(request.map(|body| limited(body, places, taken)));
+        let permit = Permit::default();
+        let taken = Arc::clone(&permit);
+        let answer = self.0.call(request.map(|body| limited(body, permits, taken)));
         Box::pin(async move {
             let answer = answer.await;
-            drop(place);
-            answer.map(|answer| answer.map(|body| unread::limited(body, room)))
+            drop(permit);
+            answer.map(|answer| answer.map(|body| unread::limited(body, budget)))
         })
     }
 }
 
 /// Wraps a request body so that it fails if it becomes large while no permit is available.
-fn limited(body: Body, places: Arc<Semaphore>, place: Place) -> Body {
+fn limited(body: Body, permits: Arc<Semaphore>, permit: Permit) -> Body {
     let mut read = 0;
     let frames = BodyStream::new(body).map(move |frame| {
         let frame = frame?;
         read += frame.data_ref().map_or(0, |data| data.len());
-        if read > SHORT && place.get().is_none() {
+        if read > SHORT && permit.get().is_none() {
             let refused = |_| Status::resource_exhausted("too many concurrent large requests with this key");
-            place.set(Arc::clone(&places).try_acquire_owned().map_err(refused)?).ok();
+            permit.set(Arc::clone(&permits).try_acquire_owned().map_err(refused)?).ok();
         }
         Ok::<_, Status>(frame)
     });

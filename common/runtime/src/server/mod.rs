@@ -22,7 +22,7 @@ use tonic::service::Routes;
 use tower::layer::layer_fn;
 
 use connections::{Connections, Handshake};
-use long::LongLimit;
+use long::LargeRequestLimit;
 
 use crate::access::{Access, AccessLayer};
 use crate::audit::Refusal;
@@ -68,7 +68,7 @@ pub fn start(
     let stop = tasks.token();
     let grpc = http2_builder()
         .layer(AccessLayer::new(access))
-        .layer(layer_fn(LongLimit))
+        .layer(layer_fn(LargeRequestLimit))
         .add_routes(routes)
         .serve_with_incoming_shutdown(ReceiverStream::new(receiver), stop.clone().cancelled_owned());
     tasks.spawn("grpc", OnError::Shutdown, async move {

@@ -13,7 +13,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tonic::transport::server::Connected;
 
-use super::connections::Place;
+use super::connections::Registration;
 use crate::certificate::PeerCertificate;
 use crate::identity::Role;
 use crate::net;
@@ -21,7 +21,7 @@ use crate::net;
 /// The number of requests that are read concurrently on one anonymous connection. It bounds their memory.
 pub(super) const ANONYMOUS_CALLS: usize = 4;
 /// Concurrent large requests per key. An agent has up to ten: its session, and the commands that operators run on its host.
-pub(super) const LONG_CALLS: usize = 16;
+pub(super) const LARGE_CALLS: usize = 16;
 /// The KiB of responses that one key may leave unread: enough for hundreds of concurrent status calls on a large platform.
 pub(super) const UNREAD_KIB: usize = 64 * 1024;
 
@@ -31,7 +31,7 @@ pub struct Peer {
     pub address: SocketAddr,
     /// The client's certificate, signed by a trusted CA but possibly expired or revoked; `None` if it is anonymous.
     pub certificate: Option<Arc<PeerCertificate>>,
-    /// Permits for the connection's [`ANONYMOUS_CALLS`], or for the [`LONG_CALLS`] of all connections with the same key.
+    /// Permits for the connection's [`ANONYMOUS_CALLS`], or for the [`LARGE_CALLS`] of all connections with the same key.
     pub(crate) calls: Arc<Semaphore>,
     /// The budget of [`UNREAD_KIB`], shared by all connections with the same key.
     pub(super) unread: Arc<Semaphore>,
@@ -44,10 +44,10 @@ impl Peer {
             // Raft must never be throttled, and a coordinator's key is fully trusted anyway.
             Some(Role::Coordinator) => (Semaphore::MAX_PERMITS, Semaphore::MAX_PERMITS),
             Some(Role::Agent | Role::Admin | Role::Operator | Role::Viewer | Role::Deployer) => {
-                (LONG_CALLS, UNREAD_KIB)
+                (LARGE_CALLS, UNREAD_KIB)
             }
         };
-        let [calls, unread] = [calls, unread].map(|places| Arc::new(Semaphore::new(places)));
+        let [calls, unread] = [calls, unread].map(|permits| Arc::new(Semaphore::new(permits)));
         Self { address, certificate, calls, unread }
     }
 }
@@ -65,18 +65,18 @@ impl fmt::Display for Peer {
 pub struct ServerStream {
     tls: TlsStream<net::Stream>,
     peer: Peer,
-    place: Place,
+    registration: Registration,
     closed: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
 impl ServerStream {
-    pub(super) fn new(tls: TlsStream<net::Stream>, peer: Peer, place: Place) -> Self {
-        let closed = Box::pin(place.close.clone().cancelled_owned());
-        Self { tls, peer, place, closed }
+    pub(super) fn new(tls: TlsStream<net::Stream>, peer: Peer, registration: Registration) -> Self {
+        let closed = Box::pin(registration.close.clone().cancelled_owned());
+        Self { tls, peer, registration, closed }
     }
 
     fn check_open(&self) -> io::Result<()> {
-        if self.place.close.is_cancelled() { Err(closed()) } else { Ok(()) }
+        if self.registration.close.is_cancelled() { Err(closed()) } else { Ok(()) }
     }
 }
 

@@ -271,7 +271,7 @@ async fn each_role_may_call_what_its_row_says_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_stranger_is_refused_and_noted() {
+async fn an_untrusted_client_is_rejected_and_audited() {
     let world = World::new(Limits::default()).await;
     let other = Ca::create(&name("shop"), world.clock.now_ms()).unwrap();
     let stranger = world.tls(Some(issue(&other, &world.clock, Role::Admin, LEAF_LIFE)));
@@ -383,7 +383,7 @@ async fn few_long_requests_of_one_key_are_read_at_once() {
     let (client, long) = (world.client(Role::Agent), "x".repeat(2 * long::SHORT));
     let mut unfinished = tokio::task::JoinSet::new();
     for connection in [world.channel(&client), world.channel(&client)] {
-        for _ in 0..stream::LONG_CALLS / 2 {
+        for _ in 0..stream::LARGE_CALLS / 2 {
             unfinished.spawn(hold(connection.clone(), Some(long.clone())));
         }
     }
@@ -398,7 +398,7 @@ async fn few_long_requests_of_one_key_are_read_at_once() {
 }
 
 #[tokio::test]
-async fn what_one_key_leaves_unread_takes_so_much_memory_and_no_more() {
+async fn unread_responses_are_limited_per_key() {
     let world = World::new(Limits::default()).await;
     let client = world.client(Role::Agent);
     let (channel, other) = (world.channel(&client), world.channel(&client));

@@ -11,26 +11,26 @@ use tonic::body::Body;
 use tonic::codegen::Bytes;
 
 /// A chunk of a response. Its permit is released when the chunk has been sent or discarded.
-struct Part {
+struct Chunk {
     data: Bytes,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Part {
+impl AsRef<[u8]> for Chunk {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
 }
 
 /// Wraps a response body so that it ends with `RESOURCE_EXHAUSTED` if a chunk exceeds the remaining budget, counted in KiB.
-pub(super) fn limited(body: Body, room: Arc<Semaphore>) -> Body {
+pub(super) fn limited(body: Body, budget: Arc<Semaphore>) -> Body {
     Body::new(body.map_frame(move |frame| {
         let length = frame.data_ref().map_or(0, Bytes::len);
         let kib = u32::try_from(length.div_ceil(1024)).unwrap_or(u32::MAX);
-        let Ok(taken) = Arc::clone(&room).try_acquire_many_owned(kib) else {
+        let Ok(taken) = Arc::clone(&budget).try_acquire_many_owned(kib) else {
             return Frame::trailers(refusal());
         };
-        frame.map_data(|data| Bytes::from_owner(Part { data, _room: taken }))
+        frame.map_data(|data| Bytes::from_owner(Chunk { data, _permit: taken }))
     }))
 }
 

@@ -47,7 +47,7 @@ impl Credentials {
         chain.extend(certificate::ders_from_pem(ca_pem)?);
         Ok(Self {
             certified: Arc::new(CertifiedKey::new(chain, key.tls_key()?)),
-            ca: follows(&certificate, ca_pem)?,
+            ca: ca_fingerprint(&certificate, ca_pem)?,
             certificate: Arc::new(certificate),
         })
     }
@@ -65,7 +65,7 @@ impl Credentials {
     }
 }
 
-fn follows(certificate: &PeerCertificate, ca_pem: &str) -> Result<String, CertificateError> {
+fn ca_fingerprint(certificate: &PeerCertificate, ca_pem: &str) -> Result<String, CertificateError> {
     let cas = CaFacts::all(ca_pem)?;
     let signed = cas.first().is_some_and(|first| first.key == certificate.issuer);
     Ok(if signed { mark(ca_pem) } else { String::new() })

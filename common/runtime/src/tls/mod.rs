@@ -36,7 +36,7 @@ fn provider() -> CryptoProvider {
 /// A process's TLS configuration. Its credentials, CAs and pins can be replaced while connections are open.
 #[derive(Debug)]
 pub struct Tls {
-    ours: Arc<Ours>,
+    ours: Arc<CertResolver>,
     trust: Arc<Trust>,
     pins: Arc<PinnedKeys>,
     clock: SharedClock,
@@ -51,7 +51,7 @@ impl Tls {
         pins: Arc<PinnedKeys>,
         clock: SharedClock,
     ) -> Self {
-        let ours = Arc::new(Ours(ArcSwapOption::from(credentials.map(Arc::new))));
+        let ours = Arc::new(CertResolver(ArcSwapOption::from(credentials.map(Arc::new))));
         Self { ours, trust, pins, clock }
     }
 
@@ -136,21 +136,21 @@ fn finish(mut config: ClientConfig) -> Arc<ClientConfig> {
 }
 
 #[derive(Debug)]
-struct Ours(ArcSwapOption<Credentials>);
+struct CertResolver(ArcSwapOption<Credentials>);
 
-impl Ours {
+impl CertResolver {
     fn certified(&self) -> Option<Arc<CertifiedKey>> {
         self.0.load().as_ref().map(|credentials| Arc::clone(&credentials.certified))
     }
 }
 
-impl ResolvesServerCert for Ours {
+impl ResolvesServerCert for CertResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.certified()
     }
 }
 
-impl ResolvesClientCert for Ours {
+impl ResolvesClientCert for CertResolver {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         self.certified()
     }

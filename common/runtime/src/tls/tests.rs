@@ -116,7 +116,7 @@ fn uri(text: &str) -> SanType {
 }
 
 #[tokio::test]
-async fn every_role_and_nobody_get_through_the_handshake() {
+async fn every_role_and_anonymous_clients_complete_the_handshake() {
     let world = World::new();
     for role in Role::ALL {
         let client = world.client(Some(credentials(&world.ca, role)));
@@ -248,7 +248,7 @@ async fn a_pin_does_not_replace_the_ca() {
 }
 
 #[tokio::test]
-async fn a_joiner_believes_the_pinned_ca_only() {
+async fn a_joining_node_trusts_only_the_pinned_ca() {
     let world = World::new();
     let clock = || Arc::clone(&world.clock) as SharedClock;
     let right = join_config(world.ca.digest().clone(), clock()).unwrap();
@@ -297,7 +297,7 @@ fn vouched(before: &Ca, next: &Ca, role: Role) -> Credentials {
 }
 
 #[tokio::test]
-async fn who_trusts_only_the_ca_before_believes_the_next_one_by_its_word() {
+async fn a_cross_certificate_extends_trust_to_the_next_ca() {
     let world = World::new();
     let next = Ca::create(&name("shop"), NOW).unwrap();
     // The client has switched to the new CA, and the server has not.

@@ -83,14 +83,14 @@ fn read_certificate(der: &[u8]) {
 }
 
 #[test]
-fn certificates_of_strangers_are_an_error_or_name_somebody() {
+fn arbitrary_certificates_are_rejected_or_have_an_identity() {
     let target = target("certificate");
     target.holds(bytes::any_of(target.seeds()), |der| read_certificate(&der));
     target.replay(read_certificate);
 }
 
 #[test]
-fn signing_requests_of_strangers_are_refused_or_signed_for_the_identity_that_was_told() {
+fn arbitrary_signing_requests_are_rejected_or_get_the_given_identity() {
     let (target, ca) =
         (target("signing-request").heavy(2), Ca::create(&shop(), 1_790_000_000_000).expect("a CA"));
     let identity = Identity {
@@ -138,7 +138,7 @@ fn head() -> Head {
 }
 
 #[test]
-fn saved_snapshots_survive_the_way_out_and_back_and_damaged_ones_are_refused() {
+fn snapshots_round_trip_and_damaged_ones_are_rejected() {
     let whole = snapshot_file::encode(head(), b"{\"format\":1}");
     let read = |file: &[u8]| match snapshot_file::decode(file) {
         Ok((head, body)) => {

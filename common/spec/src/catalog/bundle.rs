@@ -15,7 +15,7 @@ use super::Manifest;
 pub const MANIFEST_FILE: &str = "manifest.yaml";
 /// Longest file of a manifest, and longest output of a template, in bytes.
 pub const FILE_LEN_MAX: usize = 256 * 1024;
-/// Most bytes of one manifest with its files.
+/// The maximum number of bytes of one manifest with its files.
 const BUNDLE_LEN_MAX: usize = 512 * 1024;
 
 /// The texts of a manifest and its files, by path.
@@ -47,7 +47,6 @@ pub struct ManifestError {
     pub file: String,
     /// The line, from 1.
     pub line: u64,
-    /// What is wrong.
     pub message: String,
     /// How to correct it.
     pub help: String,

@@ -10,9 +10,9 @@ pub use manifest::{
 };
 pub use schema::{Format, Mistake, Schema, Type};
 
-/// Most manifests that one spec lists.
+/// The maximum number of manifests that one spec lists.
 pub const MANIFESTS_MAX: usize = 32;
-/// Most bytes of all manifests of one spec.
+/// The maximum number of bytes of all manifests of one spec.
 pub const SUPPLIED_LEN_MAX: usize = 2 << 20;
 
 /// The fields that every catalog service takes, whatever its manifest says.

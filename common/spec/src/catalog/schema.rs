@@ -22,7 +22,7 @@ const ITEMS_MAX: usize = 1_000;
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "camelCase")]
 pub struct Schema {
-    /// The allowed types; empty = any.
+    /// The allowed types; empty to allow any.
     #[serde(rename = "type", deserialize_with = "one_or_more")]
     pub types: Vec<Type>,
     /// For users.
@@ -83,7 +83,6 @@ pub enum Format {
 pub struct Mistake {
     /// The path of its field.
     pub path: String,
-    /// What is wrong.
     pub message: String,
     /// What to write instead.
     pub help: String,

@@ -70,7 +70,7 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 /// Checks that each diagnostic has a message, a hint and a position in the file.
-fn told(yaml: &str, found: &[Diagnostic]) {
+fn assert_diagnostics(yaml: &str, found: &[Diagnostic]) {
     let lines = yaml.split(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']).count() as u64;
     assert!(!found.is_empty(), "refused without a word");
     for one in found {
@@ -90,15 +90,15 @@ fn unprintable(text: &str) -> bool {
 
 fn judge(yaml: &str) -> bool {
     if let Err(found) = parse_document::<Value>(yaml) {
-        told(yaml, &found);
+        assert_diagnostics(yaml, &found);
     }
     if let Err(found) = parse_document::<BTreeMap<String, Vec<u32>>>(yaml) {
-        told(yaml, &found);
+        assert_diagnostics(yaml, &found);
     }
     let parsed = match parse(yaml) {
         Ok(parsed) => parsed,
         Err(found) => {
-            told(yaml, &found);
+            assert_diagnostics(yaml, &found);
             return false;
         }
     };

@@ -39,7 +39,7 @@ mod tests {
     use crate::state::Certificate;
 
     #[test]
-    fn a_removal_takes_every_key_of_that_number_and_no_other() {
+    fn a_removal_revokes_exactly_the_keys_of_that_coordinator() {
         let mut state = State::default();
         let row = |subject: &str, key: &str| Certificate {
             subject: format!("muster://p/{subject}"),

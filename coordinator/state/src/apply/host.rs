@@ -13,7 +13,7 @@ use crate::state::command::{HostRegistration, LogMeta, NewBlock, Rejected};
 use crate::state::{Host, Liveness, Member, Phase, State};
 use crate::state::{Impaired, key_holders};
 
-/// Most hosts of one platform.
+/// The maximum number of hosts of one platform.
 const HOSTS_MAX: usize = 256;
 
 pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Result<Ipv4Addr, Refusal> {
@@ -197,7 +197,7 @@ pub fn facts(
     meta: LogMeta,
 ) -> Result<(), Refusal> {
     let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
-    of_present_boot(host, boot)?;
+    require_current_boot(host, boot)?;
     let was = (host.engine.0, host.conditions.clone());
     let earlier = std::mem::replace(&mut host.facts, Arc::clone(facts));
     host.engine = engine;
@@ -217,7 +217,7 @@ pub fn facts(
 }
 
 /// Rejects a report from an earlier run of the agent.
-pub fn of_present_boot(host: &Host, boot: &BootId) -> Result<(), Refusal> {
+pub fn require_current_boot(host: &Host, boot: &BootId) -> Result<(), Refusal> {
     if host.boot.as_ref() == Some(boot) {
         Ok(())
     } else {
@@ -291,8 +291,8 @@ pub fn remove(state: &mut State, id: &HostId, meta: LogMeta) -> Result<(), Refus
         super::security::revoke(state, &serial, "its host was removed", meta)?;
     }
     touch_services_on(state, id, meta.index);
-    let given_up: Vec<MemberId> = state.members_on(id).map(|(member, _)| member).collect();
-    for member in given_up {
+    let abandoned: Vec<MemberId> = state.members_on(id).map(|(member, _)| member).collect();
+    for member in abandoned {
         state.members.remove(member);
     }
     for blocks in state.blocks.values_mut() {

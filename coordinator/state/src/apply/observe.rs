@@ -4,7 +4,7 @@ use muster_model::ids::{Generation, MemberId, Name};
 use muster_model::reason::Reason;
 use muster_model::time::Timestamp;
 
-use super::host::of_present_boot;
+use super::host::require_current_boot;
 use super::{Refusal, event, reason, unknown};
 use crate::model::observed::Observed;
 use crate::state::command::{LogMeta, Observation};
@@ -16,7 +16,7 @@ pub(super) const PRIMARY_ROLES: [&str; 2] = ["leader", "master"];
 
 pub fn observe(state: &mut State, seen: &Observation, meta: LogMeta) -> Result<(), Refusal> {
     let host = state.hosts.get(&seen.host).ok_or_else(|| unknown("host", &seen.host))?;
-    of_present_boot(host, &seen.boot)?;
+    require_current_boot(host, &seen.boot)?;
     if host.impaired.is_some() {
         // It was proposed just before the host was taken out of service.
         return Ok(());
@@ -25,7 +25,7 @@ pub fn observe(state: &mut State, seen: &Observation, meta: LogMeta) -> Result<(
         note_member(state, seen, *id, observed.as_ref(), meta);
     }
     for id in &seen.gone {
-        forget_gone(state, seen, *id, meta);
+        remove_gone_member(state, seen, *id, meta);
     }
     for answer in &seen.answers {
         let row = state.tasks.get_mut(&answer.id).filter(|row| row.host == seen.host);
@@ -151,7 +151,7 @@ fn difference(member: &Member, new: Option<&Observed>) -> Option<Reason> {
 }
 
 /// Deletes a retiring member, but only on a report from its own host's agent under a plan that omits the member.
-fn forget_gone(state: &mut State, seen: &Observation, id: MemberId, meta: LogMeta) {
+fn remove_gone_member(state: &mut State, seen: &Observation, id: MemberId, meta: LogMeta) {
     let Some(member) = state.members.get(&id).filter(|m| m.host == seen.host) else { return };
     let Phase::Retiring { dropped_at: Some(dropped), .. } = member.phase else { return };
     let incarnation = state.platform.as_ref().map_or(0, |p| p.incarnation);

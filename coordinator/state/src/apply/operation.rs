@@ -299,7 +299,7 @@ pub fn advance(state: &mut State, new: &Advance, meta: LogMeta) -> Result<(), Re
     let service = operation.service.clone();
     fresh(state, &service, new.seen)?;
     acts::all(state, &new.acts, meta)?;
-    take_back_tasks(state, new);
+    withdraw_tasks(state, new);
     for draft in new.task.iter().chain(&new.more_tasks) {
         give_task(state, Some(new.operation), draft)?;
     }
@@ -343,7 +343,7 @@ pub fn advance(state: &mut State, new: &Advance, meta: LogMeta) -> Result<(), Re
     Ok(())
 }
 
-fn take_back_tasks(state: &mut State, new: &Advance) {
+fn withdraw_tasks(state: &mut State, new: &Advance) {
     if !new.clear_tasks && new.task.is_none() {
         return;
     }
@@ -386,7 +386,7 @@ pub(super) fn give_task(
 }
 
 /// The number of operator confirmations that a procedure keeps.
-const WORDS_MAX: usize = 8;
+const CONFIRMATIONS_MAX: usize = 8;
 
 pub fn steer(
     state: &mut State,
@@ -409,7 +409,7 @@ pub fn steer(
             // Drop the task results, which may have caused the pause. Keep the operator's confirmations.
             let mut answers = operation.procedure.take().map(|progress| progress.answers).unwrap_or_default();
             answers.retain(|(label, _)| label == OPERATORS_WORD);
-            answers.drain(..answers.len().saturating_sub(WORDS_MAX - 1));
+            answers.drain(..answers.len().saturating_sub(CONFIRMATIONS_MAX - 1));
             answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: asked.reason.identity() }));
             let procedure = matches!(operation.step, Step::Procedure { .. });
             operation.procedure = procedure.then(|| Box::new(ProcedureProgress { asked: None, answers }));

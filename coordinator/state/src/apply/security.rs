@@ -11,11 +11,11 @@ use crate::state::{Certificate, CertificateNote, SecretRow, State, TokenRole, To
 
 /// The maximum number of unexpired join tokens. Used ones count too, because their user may retry.
 const TOKENS_MAX: usize = 1_000;
-/// Most secrets.
+/// The maximum number of secrets.
 const SECRETS_MAX: usize = 10_000;
 /// Longest sealed secret, in bytes of base64.
 const SEALED_LEN_MAX: usize = 64 * 1024;
-/// Most names and addresses in one certificate.
+/// The maximum number of names and addresses in one certificate.
 const NAMES_MAX: usize = 1_000;
 
 pub fn put_secret(

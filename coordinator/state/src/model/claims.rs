@@ -17,7 +17,6 @@ pub const KEY: &str = "claims";
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Claim {
-    /// The user.
     pub user: String,
     /// The database or bucket.
     pub database: String,

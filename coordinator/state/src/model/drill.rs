@@ -13,16 +13,16 @@ use serde::{Deserialize, Serialize};
 pub const DRILL_FORMAT: u32 = 1;
 /// Fewer writes per second would miss a gap of half a second.
 pub const WRITES_PER_SECOND_MIN: u32 = 20;
-/// Most writes per second that a drill may ask for.
+/// The maximum number of writes per second that a drill may ask for.
 const WRITES_PER_SECOND_MAX: u32 = 1_000;
 /// The minimum duration of a fault that ends automatically.
-const HOLD_LEAST: Millis = Millis::seconds(1);
+const HOLD_MIN: Millis = Millis::seconds(1);
 /// A daemon that is away for less may not be noticed.
-const HOST_HOLD_LEAST: Millis = Millis::seconds(5);
+const HOST_HOLD_MIN: Millis = Millis::seconds(5);
 const HOLD_MAX: Millis = Millis::seconds(600);
 /// The maximum of `hold`, `warmup` and `observe`.
 const SPAN_MAX: Millis = Millis::seconds(3_600);
-const LOAD_LEAST: Size = Size(64 << 10);
+const LOAD_MIN: Size = Size(64 << 10);
 const LOAD_MAX: Size = Size(16 << 20);
 const PATH_LEN_MAX: usize = 512;
 const PATH_PUNCTUATION: &str = "-._~/?=&%+,:";
@@ -43,7 +43,7 @@ pub struct DrillSpec {
     /// The fault to inject.
     pub fault: Fault,
     /// Who injects the fault.
-    #[serde(default, skip_serializing_if = "Hand::is_agent")]
+    #[serde(default, skip_serializing_if = "is_agent")]
     pub by: Hand,
     /// How long the fault lasts: a killed container is not restarted, and a frozen one stays frozen. With `0s`, a killed
     /// container follows the normal restart policy.
@@ -140,11 +140,9 @@ pub enum Hand {
     Outside,
 }
 
-impl Hand {
-    #[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
-    fn is_agent(&self) -> bool {
-        *self == Self::Agent
-    }
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_agent(by: &Hand) -> bool {
+    *by == Hand::Agent
 }
 
 /// The limits that a drill must meet to pass.
@@ -154,7 +152,7 @@ pub struct Thresholds {
     /// The maximum time without an acknowledged write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rto: Option<Span>,
-    /// Most acknowledged writes that may be missing afterwards.
+    /// The maximum number of acknowledged writes that may be missing afterwards.
     pub lost: u64,
     /// Whether the thresholds also apply to the other services that a host fault affects. The default is true, except for `kill-host`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -233,8 +231,8 @@ impl DrillSpec {
                 format!("`writes_per_second` must be {WRITES_PER_SECOND_MIN} to {WRITES_PER_SECOND_MAX}");
             return Some(("writes_per_second", problem));
         }
-        if self.load.is_some_and(|load| !(LOAD_LEAST.0..=LOAD_MAX.0).contains(&load.0)) {
-            return Some(("load", format!("`load` must be {LOAD_LEAST} to {LOAD_MAX} (per second)")));
+        if self.load.is_some_and(|load| !(LOAD_MIN.0..=LOAD_MAX.0).contains(&load.0)) {
+            return Some(("load", format!("`load` must be {LOAD_MIN} to {LOAD_MAX} (per second)")));
         }
         if self.by == Hand::Outside && !self.fault.kills_host() {
             return Some((
@@ -248,7 +246,7 @@ impl DrillSpec {
             );
             return Some(("path", problem));
         }
-        let least = if self.fault.needs_format_3() { HOST_HOLD_LEAST } else { HOLD_LEAST };
+        let least = if self.fault.needs_format_3() { HOST_HOLD_MIN } else { HOLD_MIN };
         let lasts = matches!(self.fault, Fault::Freeze | Fault::HangProcess) || self.takes_a_host();
         if lasts && !(least..=HOLD_MAX).contains(&self.hold.0) {
             return Some((

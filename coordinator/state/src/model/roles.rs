@@ -21,9 +21,7 @@ pub const TRACES: &str = "traces";
 /// The service that fills a role.
 #[derive(Debug, Clone, Copy)]
 pub struct Holder<'a> {
-    /// Its name.
     pub name: &'a Name,
-    /// Its spec.
     pub spec: &'a ServiceSpec,
     /// What its manifest tells other services, such as ports and paths.
     pub exports: &'a Value,

@@ -17,7 +17,6 @@ use super::{DrainChange, JobChange, Rendering, ServiceParent};
 pub enum Act {
     /// Creates a service that is not in the spec: a child service, or a drill's writer.
     Create {
-        /// Its spec.
         spec: Arc<ServiceSpec>,
         /// Its owner, if it is a child.
         parent: Option<ServiceParent>,
@@ -25,10 +24,7 @@ pub enum Act {
         internal: Option<OperationId>,
     },
     /// Gives a child its new spec as a new revision.
-    SetSpec {
-        /// The spec.
-        spec: Arc<ServiceSpec>,
-    },
+    SetSpec { spec: Arc<ServiceSpec> },
     /// Marks the service as being removed.
     MarkRemoved {
         /// Delete its data.
@@ -40,13 +36,10 @@ pub enum Act {
     ForgetAll,
     /// Puts a new member into a slot.
     Place {
-        /// The slot.
         slot: u32,
         /// Must equal [`super::State::next_member`].
         member: MemberId,
-        /// Its host.
         host: HostId,
-        /// Its addresses.
         addresses: Vec<Attachment>,
         /// The new blocks that the addresses require.
         blocks: Vec<NewBlock>,
@@ -55,34 +48,20 @@ pub enum Act {
     },
     /// Puts a new member beside the one in a slot, as [`super::Phase::Incoming`].
     PlaceIncoming {
-        /// The slot.
         slot: u32,
         /// Must equal [`super::State::next_member`].
         member: MemberId,
-        /// Its host.
         host: HostId,
-        /// Its addresses.
         addresses: Vec<Attachment>,
         /// The new blocks that the addresses require.
         blocks: Vec<NewBlock>,
     },
     /// The incoming member takes its slot, and the one that had it becomes outgoing.
-    Promote {
-        /// The member.
-        member: MemberId,
-    },
+    Promote { member: MemberId },
     /// Takes a member out of the gateways, or puts it back.
-    Drain {
-        /// The member.
-        member: MemberId,
-        /// The step.
-        change: DrainChange,
-    },
+    Drain { member: MemberId, change: DrainChange },
     /// This revision has met its prerequisites.
-    Clear {
-        /// The revision.
-        revision: Revision,
-    },
+    Clear { revision: Revision },
     /// Changes the runs of a job.
     Job(JobChange),
     /// Advances the cancellation of the app's abandoned statements. Only in state format 5.
@@ -90,22 +69,15 @@ pub enum Act {
     /// Changes the service's backups.
     Backup(super::BackupChange),
     /// Gives a member a rendering that needs no new container (or its first one).
-    Render {
-        /// The member.
-        member: MemberId,
-        /// The rendering.
-        rendering: Rendering,
-    },
+    Render { member: MemberId, rendering: Rendering },
     /// Stores the newest rendering, which needs a new container and waits for its turn.
     Pend {
-        /// The member.
         member: MemberId,
         /// `None` clears the pending rendering.
         rendering: Option<Rendering>,
     },
     /// Replaces a member's reserved addresses. Only in state format 4.
     Reserve {
-        /// The member.
         member: MemberId,
         /// All addresses that are reserved from now on.
         addresses: Vec<Attachment>,
@@ -113,25 +85,15 @@ pub enum Act {
         blocks: Vec<NewBlock>,
     },
     /// The pending rendering takes effect: the member is stopped and created again.
-    Adopt {
-        /// The member.
-        member: MemberId,
-    },
+    Adopt { member: MemberId },
     /// The member must run.
-    Start {
-        /// The member.
-        member: MemberId,
-    },
+    Start { member: MemberId },
     /// The member's container is stopped, its data kept; it stays so until `Start`, or until the operation ends.
-    Stop {
-        /// The member.
-        member: MemberId,
-    },
+    Stop { member: MemberId },
     /// A fact about the service that its kind needs later. Replaces an earlier one of the same key.
     Record {
         /// Its name, for the kind.
         key: String,
-        /// Its value.
         value: String,
     },
     /// Makes the next values of these secrets current, and keeps their previous values.
@@ -145,40 +107,19 @@ pub enum Act {
         names: Vec<String>,
     },
     /// The member's container is stopped and started once.
-    Restart {
-        /// The member.
-        member: MemberId,
-    },
+    Restart { member: MemberId },
     /// Frees the member's slot for a successor. The member keeps running until the successor serves.
-    Relieve {
-        /// The member.
-        member: MemberId,
-    },
+    Relieve { member: MemberId },
     /// Fences the member off from its peers, before it is abandoned.
-    ShutOut {
-        /// The member.
-        member: MemberId,
-    },
+    ShutOut { member: MemberId },
     /// Reverts [`Self::ShutOut`].
-    LetIn {
-        /// The member.
-        member: MemberId,
-    },
+    LetIn { member: MemberId },
     /// A step of the service's fence around a lost host.
-    Fence {
-        /// The host.
-        host: HostId,
-        /// The step.
-        change: super::FenceChange,
-    },
+    Fence { host: HostId, change: super::FenceChange },
     /// Skips the guard for the member's most recently ordered stop.
-    Unguard {
-        /// The member.
-        member: MemberId,
-    },
+    Unguard { member: MemberId },
     /// Removes the member from its host's plan.
     Retire {
-        /// The member.
         member: MemberId,
         /// Why, for the history.
         why: String,
@@ -192,7 +133,6 @@ pub enum Act {
     Swap(super::SwapChange),
     /// Sets the copy of a member's volumes.
     Copy {
-        /// The member.
         member: MemberId,
         /// Absent to delete it.
         copy: Option<Box<super::VolumeCopy>>,
@@ -218,27 +158,15 @@ pub enum Act {
     /// The cluster was formed.
     Formed,
     /// The member has data from now on.
-    HasData {
-        /// The member.
-        member: MemberId,
-    },
+    HasData { member: MemberId },
     /// Keeps the update to this revision from restarting automatically. `None` lifts the hold.
-    Hold {
-        /// The revision.
-        revision: Option<Revision>,
-    },
+    Hold { revision: Option<Revision> },
     /// The spec of a rolling major upgrade becomes the newest revision, also in the platform's spec.
-    Upgrade {
-        /// The spec.
-        spec: Arc<ServiceSpec>,
-    },
+    Upgrade { spec: Arc<ServiceSpec> },
     /// The previous spec becomes the newest revision, also in the platform's spec.
     GoBack,
     /// The same with an earlier revision. Only in state format 3.
-    GoBackTo {
-        /// The revision.
-        revision: Revision,
-    },
+    GoBackTo { revision: Revision },
     /// Returns to the image of a revision, unless the service has changed since a deploy. Only in state format 4.
     UndoDeploy {
         /// The deploy's log entry.

@@ -8,9 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The hosts that have not reported in one Raft term. In any other term, no host has. Only views read it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AwaitedReports {
-    /// The term.
     pub term: u64,
-    /// The hosts.
     pub hosts: BTreeSet<HostId>,
 }
 

@@ -165,7 +165,6 @@ pub struct BackupRun {
     pub request: BackupRequest,
     /// Its order number.
     pub number: u64,
-    /// When it started.
     pub started: Timestamp,
     /// It is a full backup.
     pub full: bool,
@@ -180,7 +179,6 @@ pub struct BackupRun {
 /// The backup container that carries out an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Runner {
-    /// Its slot.
     pub slot: u32,
     /// The container's member.
     pub member: MemberId,
@@ -249,9 +247,7 @@ pub struct BackupAttempt {
 /// A backup, by its lineage and id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupRef {
-    /// Its lineage.
     pub lineage: String,
-    /// Its id.
     pub id: String,
 }
 
@@ -260,7 +256,7 @@ pub struct BackupRef {
 pub struct VerifyRequest {
     /// The entry that made the newest request for it.
     pub index: LogIndex,
-    /// The backup; absent = the newest one when it starts.
+    /// The backup; by default, the newest one when it starts.
     pub backup: Option<BackupRef>,
     /// An operator waits for it.
     pub awaited: bool,
@@ -273,7 +269,6 @@ pub struct VerifyRun {
     pub request: VerifyRequest,
     /// Its order number.
     pub number: u64,
-    /// When it started.
     pub started: Timestamp,
     /// What it restores.
     pub source: Source,
@@ -303,17 +298,11 @@ pub enum BackupChange {
         continues: Option<String>,
     },
     /// Sets [`Lineage::discarded`] of a closed lineage. Only in state format 4.
-    DiscardLineage {
-        /// Its id.
-        id: String,
-    },
+    DiscardLineage { id: String },
     /// Closes the open lineage, if there is one, and withdraws the backup in progress.
     CloseLineage,
     /// Forgets a closed lineage that was deleted from the repository.
-    ForgetLineage {
-        /// Its id.
-        id: String,
-    },
+    ForgetLineage { id: String },
     /// Sets the next scheduled backup.
     Schedule(Option<NextRun>),
     /// Chooses [`ServiceBackups::archiver`].
@@ -337,7 +326,6 @@ pub enum BackupChange {
     Interrupt(String),
     /// Records a complete backup.
     Finish {
-        /// The backup.
         backup: Box<BackupInfo>,
         /// See [`Lineage::oldest`].
         oldest: Option<Timestamp>,

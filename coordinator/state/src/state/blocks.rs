@@ -10,7 +10,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// A part of a network that belongs to one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Block {
-    /// The host.
     pub host: HostId,
     /// The host's first block in this network: its first address is the gateway.
     pub first: bool,

@@ -78,7 +78,6 @@ pub enum CommandKind {
     Init {
         /// Random id.
         id: String,
-        /// Its name.
         name: Name,
     },
     /// A host joins, or one that is known joins again with the same key.
@@ -88,7 +87,6 @@ pub enum CommandKind {
     RegisterFoundHost(HostRegistration),
     /// A host's heartbeats started or stopped.
     HostLiveness {
-        /// The host.
         host: HostId,
         /// The new state.
         liveness: Liveness,
@@ -99,7 +97,6 @@ pub enum CommandKind {
     AwaitReports(super::AwaitedReports),
     /// What the other hosts report about a host that is down.
     HostSilence {
-        /// The host.
         host: HostId,
         /// Absent if one of them reaches it.
         silence: Option<super::Silence>,
@@ -109,7 +106,6 @@ pub enum CommandKind {
     },
     /// Takes a host out of service. [`Self::HostLiveness`] returns it. Only in state format 4.
     HostImpaired {
-        /// The host.
         host: HostId,
         /// Absent if it now counts as an ordinary host that is down.
         impaired: Option<super::Impaired>,
@@ -118,7 +114,6 @@ pub enum CommandKind {
     },
     /// An agent's report on its host.
     HostFacts {
-        /// The host.
         host: HostId,
         /// The agent's run.
         boot: BootId,
@@ -131,7 +126,6 @@ pub enum CommandKind {
     },
     /// What was found on a host after a recovery and is not in the spec.
     HostInventory {
-        /// The host.
         host: HostId,
         /// The members with their slots; `None` if there are none, or an operator has abandoned them.
         found: Option<Vec<String>>,
@@ -140,7 +134,6 @@ pub enum CommandKind {
     AdoptService(Box<Adoption>),
     /// Whether a host takes members.
     SetScheduling {
-        /// The host.
         host: HostId,
         /// The new state.
         scheduling: Scheduling,
@@ -150,19 +143,14 @@ pub enum CommandKind {
     },
     /// Stops all members of a host that is entering maintenance, once every service is prepared for its absence.
     RestHost {
-        /// The host.
         host: HostId,
         /// The newest [`crate::state::State::fence`] of the services on it when it was decided.
         seen: LogIndex,
     },
     /// Removes a host permanently. It must be empty, or be down and have no active members.
-    RemoveHost {
-        /// The host.
-        host: HostId,
-    },
+    RemoveHost { host: HostId },
     /// Makes a spec the desired state. It was validated before it was proposed, and is not validated again.
     ApplySpec {
-        /// The spec.
         spec: Arc<PlatformSpec>,
         /// The file as written.
         yaml: Arc<str>,
@@ -172,7 +160,6 @@ pub enum CommandKind {
     /// [`Self::ApplySpec`] with the content that images had at the plan. Other content than a service's present pin starts a new
     /// revision.
     ApplyPinnedSpec {
-        /// The spec.
         spec: Arc<PlatformSpec>,
         /// The file as written.
         yaml: Arc<str>,
@@ -187,7 +174,7 @@ pub enum CommandKind {
         pins: BTreeMap<Name, Pin>,
         /// The commit that each was built from, if known.
         commits: BTreeMap<Name, String>,
-        /// When the command started, before its build; absent = now. Only in state format 5.
+        /// When the command started, before its build; by default, the entry's time. Only in state format 5.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         began: Option<Timestamp>,
     },
@@ -202,9 +189,7 @@ pub enum CommandKind {
     },
     /// Records what an image name stands for in a revision, without a new revision.
     PinImage {
-        /// The service.
         service: Name,
-        /// The revision.
         revision: Revision,
         /// The pin that this replaces; refused if it is another one by now.
         replaces: Option<Content>,
@@ -225,7 +210,6 @@ pub enum CommandKind {
     },
     /// Steps on one service, decided together on the state of index `seen`.
     Service {
-        /// The service.
         service: Name,
         /// [`crate::state::State::fence`] when it was decided.
         seen: LogIndex,
@@ -243,7 +227,6 @@ pub enum CommandKind {
     Observe(Observation),
     /// The leader is about to send this plan to a host.
     PublishPlan {
-        /// The host.
         host: HostId,
         /// Counter of this plan: the present one plus one.
         counter: u64,
@@ -257,9 +240,7 @@ pub enum CommandKind {
     },
     /// Starts an operation.
     StartOperation {
-        /// The service.
         service: Name,
-        /// What to do.
         kind: OperationKind,
         /// [`crate::state::State::fence`] when it was decided; `None` for an operator's request, which is valid on any
         /// state.
@@ -268,16 +249,11 @@ pub enum CommandKind {
     /// The next step of an operation.
     Advance(Box<Advance>),
     /// An operator's instruction to an operation.
-    SteerOperation {
-        /// The operation.
-        operation: OperationId,
-        verb: Verb,
-    },
+    SteerOperation { operation: OperationId, verb: Verb },
     /// An operator's `continue` to one question; refused once the operation asks another one.
     ///
     /// It is a separate command, because an older coordinator would ignore a new field and accept what the others reject.
     AnswerOperation {
-        /// The operation.
         operation: OperationId,
         /// [`NeedsOperator::reason`] as the operator read it.
         question: String,
@@ -303,7 +279,6 @@ pub enum CommandKind {
     RouteSecret {
         /// Full name, `<gateway>/<what>`.
         name: String,
-        /// The change.
         change: Box<super::RouteSecretChange>,
     },
     /// Requests, records or imports a snapshot of the spec and the secrets.
@@ -314,7 +289,6 @@ pub enum CommandKind {
         hash: String,
         /// What it is for.
         role: TokenRole,
-        /// Until when.
         expires: Timestamp,
     },
     /// Consumes a join token. Of two concurrent users, exactly one succeeds.
@@ -334,86 +308,59 @@ pub enum CommandKind {
         subject: String,
         /// SHA-256 of its public key, hex.
         key_digest: String,
-        /// Until when.
         expires: Timestamp,
     },
     /// Revokes a certificate.
     RevokeCertificate {
         /// Serial, hex.
         serial: String,
-        /// Why.
         why: String,
     },
     /// Makes a new CA the signing one. The previous CA stays trusted.
     BeginCaRotation(Box<NewCa>),
     /// An agent or a coordinator trusts the present CAs and has a certificate of the one that signs.
     FollowCa {
-        /// Who.
         follower: CaFollower,
         /// The fingerprint of the CAs that it trusts; see [`muster_model::ca::mark`].
         mark: String,
     },
     /// The rotation of the CA does not wait for this host.
-    CaWithout {
-        /// The host.
-        host: HostId,
-    },
+    CaWithout { host: HostId },
     /// Ends the trust in the previous CA.
     FinishCaRotation {
         /// [`crate::state::CaRow::version`] when it was decided.
         version: u64,
     },
     /// A coordinator's name: Raft knows it by number and address only.
-    NameCoordinator {
-        /// Its number.
-        node: u64,
-        /// Its name.
-        name: Name,
-    },
+    NameCoordinator { node: u64, name: Name },
     /// Sets [`super::State::raft_group`]. Only in state format 3.
     RaftGroup {
         /// The coordinators.
         members: Vec<muster_model::view::CoordinatorView>,
     },
     /// Revokes the keys of a coordinator that has permanently left the Raft group.
-    RemoveCoordinator {
-        /// Its number.
-        node: u64,
-    },
+    RemoveCoordinator { node: u64 },
     /// Removes a service. Omitting it from the spec does not.
     RemoveService {
-        /// The service.
         service: Name,
         /// Deletes its data instead of quarantining it.
         destroy: bool,
     },
     /// An operator's request for a backup or a verification.
-    RequestBackup {
-        /// The service.
-        service: Name,
-        /// The request.
-        change: super::BackupChange,
-    },
+    RequestBackup { service: Name, change: super::BackupChange },
     /// Places no member of these services until their data is restored.
     HoldForRestore {
         /// The services; they need not exist yet.
         services: std::collections::BTreeSet<Name>,
     },
     /// Ends that hold without a restore.
-    StartEmpty {
-        /// The service.
-        service: Name,
-    },
+    StartEmpty { service: Name },
     /// Adds a held service, and starts the operation that gives it its data.
     AddForRestore(Box<super::Addition>),
     /// Deletes a kept set.
-    DiscardKept {
-        /// The set.
-        set: u64,
-    },
+    DiscardKept { set: u64 },
     /// Deletes a quarantined directory that belongs to no set.
     DiscardDirectory {
-        /// Its host.
         host: HostId,
         /// The directory.
         purge: muster_model::plan::Purge,
@@ -435,19 +382,9 @@ pub enum CommandKind {
         service: Name,
     },
     /// Releases a host's blocks in a network where it has no members.
-    FreeBlocks {
-        /// The network.
-        network: Name,
-        /// The host.
-        host: HostId,
-    },
+    FreeBlocks { network: Name, host: HostId },
     /// Gives a host its first block in a network where it has no member, for its agent. Only in state format 3.
-    GiveBlock {
-        /// The host.
-        host: HostId,
-        /// The block.
-        block: NewBlock,
-    },
+    GiveBlock { host: HostId, block: NewBlock },
     /// Releases the mass-failure hold: hosts that are down now no longer block replacements.
     ReleaseBrake,
     /// Only adds an audit entry, such as for a request that was rejected before it reached the log.
@@ -473,15 +410,12 @@ pub struct NewCa {
 /// A host that joins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostRegistration {
-    /// Its identity.
     pub id: HostId,
-    /// Its name.
     pub name: Name,
     /// Its public address.
     pub address: IpAddr,
     /// Its failure domain.
     pub zone: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// SHA-256 of its public key, hex.
     pub key_digest: String,
@@ -498,9 +432,7 @@ pub struct Adoption {
     pub networks: BTreeMap<Name, NetworkSpec>,
     /// The blocks of its members' addresses that the recovered state has not assigned to their hosts.
     pub blocks: Vec<(HostId, NewBlock)>,
-    /// Their members.
     pub members: BTreeMap<MemberId, Member>,
-    /// Their secrets.
     pub secrets: BTreeMap<String, SecretRow>,
     /// The declarations of the secrets that they use.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -510,7 +442,6 @@ pub struct Adoption {
 /// An agent's observations of its members.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Observation {
-    /// The host.
     pub host: HostId,
     /// The agent's run.
     pub boot: BootId,
@@ -527,7 +458,6 @@ pub struct Observation {
 /// An additional address block that a host needs for a placement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewBlock {
-    /// The network.
     pub network: Name,
     /// The block.
     pub net: Ipv4Net,
@@ -547,11 +477,9 @@ pub enum Verb {
 /// A task that an operation gives to an agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskDraft {
-    /// The member.
     pub member: MemberId,
     /// Must pass immediately before the task.
     pub guard: Option<Guard>,
-    /// What is done.
     pub what: TaskKind,
     /// Milliseconds from its start until it counts as failed.
     pub timeout_ms: u64,
@@ -560,7 +488,6 @@ pub struct TaskDraft {
 /// An operation's next step, with all changes that are applied atomically with it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Advance {
-    /// The operation.
     pub operation: OperationId,
     /// Its epoch when this was decided.
     pub epoch: u64,
@@ -585,7 +512,6 @@ pub struct Advance {
     /// The procedure's progress, if it changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub procedure: Option<Box<ProcedureProgress>>,
-    /// Its result.
     pub result: Option<serde_json::Value>,
     /// Set to end the operation.
     pub outcome: Option<Outcome>,

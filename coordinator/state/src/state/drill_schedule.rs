@@ -32,9 +32,7 @@ pub struct DrillSchedule {
 /// A scheduled drill in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledRun {
-    /// Its operation.
     pub operation: OperationId,
-    /// When it started.
     pub started: Timestamp,
     /// When its window closes.
     pub closes: Timestamp,
@@ -47,7 +45,6 @@ pub struct ScheduleChange {
     pub name: Name,
     /// The index of the state that this was decided on. It is refused if the row or the spec has changed since.
     pub seen: LogIndex,
-    /// The step.
     pub step: ScheduleStep,
 }
 

@@ -30,7 +30,6 @@ pub enum FenceStage {
 /// One service's fence for one host. Only in state format 3.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Fence {
-    /// How far it is.
     pub stage: FenceStage,
     /// When that stage began.
     pub since: Timestamp,
@@ -92,7 +91,6 @@ pub enum FenceChange {
     Task {
         /// Identifies its outcome.
         label: String,
-        /// The task.
         task: Box<TaskDraft>,
     },
     /// The old primaries are to restart.
@@ -102,7 +100,6 @@ pub enum FenceChange {
     },
     /// The failover is left to the engine.
     FallBack {
-        /// Why.
         reason: Reason,
         /// There is no other attempt during this outage.
         abandon: bool,

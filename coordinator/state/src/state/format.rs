@@ -55,7 +55,6 @@ pub enum FormatError {
     Unreadable {
         /// `state` or `command`.
         what: &'static str,
-        /// Why.
         #[source]
         source: serde_json::Error,
     },

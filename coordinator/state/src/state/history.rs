@@ -13,7 +13,6 @@ const KEPT: usize = 50;
 /// The log entry that created a revision. The apps of one deploy have the same.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Creation {
-    /// Its index.
     pub index: LogIndex,
     /// Its time.
     pub at: Timestamp,

@@ -45,13 +45,11 @@ pub struct Impaired {
 /// One host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Host {
-    /// Its name.
     pub name: Name,
     /// Its public address.
     pub address: IpAddr,
     /// Its failure domain.
     pub zone: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// SHA-256 of its public key, hex.
     pub key_digest: String,

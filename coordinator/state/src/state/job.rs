@@ -42,7 +42,6 @@ impl JobState {
 pub enum Trigger {
     /// A rollout of the owner.
     Rollout,
-    /// Its schedule.
     Schedule,
     /// An operator.
     Manual,
@@ -53,7 +52,6 @@ pub enum Trigger {
 pub struct JobRun {
     /// What requested it.
     pub trigger: Trigger,
-    /// When.
     pub requested: Timestamp,
     /// Its member, once one is placed. Every run has a new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -110,13 +108,11 @@ impl RunEnd {
 /// A run that has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobResult {
-    /// Its number.
     pub run: u64,
     /// What requested it.
     pub trigger: Trigger,
     /// When it ended.
     pub at: Timestamp,
-    /// How.
     pub end: RunEnd,
 }
 
@@ -137,7 +133,6 @@ pub enum JobChange {
     Request(Trigger),
     /// Gives the run its member.
     Launch {
-        /// The member.
         member: MemberId,
         /// The owner's revision that it is made from.
         revision: Revision,

@@ -22,7 +22,6 @@ pub struct KeptSet {
     pub service: Name,
     /// Why it was kept.
     pub reason: KeptReason,
-    /// When.
     pub at: Timestamp,
     /// The service, and its children with data.
     pub services: BTreeMap<Name, Service>,
@@ -38,7 +37,6 @@ pub struct KeptSet {
 /// A takeover from a copy that was not sealed: the replaced member may have acknowledged writes that its successor lacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftBehind {
-    /// The slot.
     pub slot: Slot,
     /// The host of the replaced member.
     pub host: HostId,
@@ -61,7 +59,6 @@ impl LeftBehind {
 /// The restore of a quarantined directory into one slot of an app.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DirectoryRecall {
-    /// The slot.
     pub slot: Slot,
     /// The revision of its service whose volumes were checked.
     pub revision: Revision,

@@ -22,7 +22,6 @@ pub struct Rendering {
     /// The hash of `rendered` and `guard`, so that plans can be compared without serializing them.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hash: String,
-    /// The result.
     pub rendered: Arc<Rendered>,
     /// Must pass immediately before the member is stopped for a restart or a new container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -61,7 +60,6 @@ pub enum Phase {
     Outgoing,
     /// Being removed. Its row stays until its host's agent confirms that the container is gone.
     Retiring {
-        /// Since when.
         since: Timestamp,
         /// Its data may be deleted instead of quarantined.
         destroy: bool,
@@ -115,7 +113,6 @@ pub struct Start {
 /// One member.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its slot.
     pub slot: Slot,
     /// Its host, which never changes.
     pub host: HostId,

@@ -51,7 +51,6 @@ pub enum NotifyChange {
     },
     /// The result of a request.
     Delivery {
-        /// The receiver.
         receiver: Name,
         /// The id of a message that it needs no longer.
         done: Option<String>,

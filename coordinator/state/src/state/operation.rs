@@ -50,7 +50,6 @@ pub enum OperationKind {
     },
     /// Puts a new member into a slot, on another host if one fits.
     Replace {
-        /// The slot.
         slot: u32,
         /// An operator confirmed that the old member is permanently lost, so its stop need not be confirmed.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -65,10 +64,7 @@ pub enum OperationKind {
     /// Replaces the service's data with a backup.
     Restore(Box<super::RestoreSpec>),
     /// Replaces the service's data with a kept set.
-    Recall {
-        /// The set.
-        set: u64,
-    },
+    Recall { set: u64 },
     /// Retires all members and forgets the service.
     Remove,
     /// Injects a fault and measures its effect.
@@ -125,14 +121,12 @@ pub enum Step {
     Choose,
     /// Waits until a member that was stopped and started again serves, and stays so for the soak time.
     Settle {
-        /// The member.
         member: MemberId,
         /// Since when it serves.
         good_since: Option<Timestamp>,
     },
     /// Waits until an incoming member serves, and stays so for the soak time.
     Surge {
-        /// The member.
         member: MemberId,
         /// Since when it serves.
         good_since: Option<Timestamp>,
@@ -178,7 +172,6 @@ pub enum Step {
     Procedure {
         /// The service of the group that it acts on.
         service: Name,
-        /// What is done.
         procedure: Procedure,
         /// The step that follows.
         then: Box<Self>,
@@ -229,7 +222,6 @@ impl NeedsOperator {
 pub struct Operation {
     /// The service whose group it holds exclusively.
     pub service: Name,
-    /// What it does.
     pub kind: OperationKind,
     /// Grows with each advance; an advance decided on an older one is refused.
     pub epoch: u64,
@@ -255,7 +247,6 @@ pub struct Operation {
     pub procedure: Option<Box<ProcedureProgress>>,
     /// Who started it; `muster` if it started automatically.
     pub actor: String,
-    /// When it began.
     pub started: Timestamp,
     /// When it ended, and how.
     pub outcome: Option<(Timestamp, Outcome)>,
@@ -312,9 +303,7 @@ impl Operation {
 /// A task given to an agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskRow {
-    /// The host.
     pub host: HostId,
-    /// What is done.
     pub task: Task,
     /// Whose it is; absent for the task of a fence or of a [`super::StatementCleanup`].
     pub operation: Option<OperationId>,
@@ -325,14 +314,10 @@ pub struct TaskRow {
 /// The stored result of a drill.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DrillReport {
-    /// Its operation.
     pub operation: OperationId,
-    /// Its service.
     pub service: Name,
-    /// Where in the log.
     pub index: LogIndex,
     /// When it ended.
     pub at: Timestamp,
-    /// The report.
     pub report: serde_json::Value,
 }

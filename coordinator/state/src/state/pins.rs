@@ -16,7 +16,6 @@ const KEPT: usize = PREVIOUS_KEPT + 2;
 pub struct PinRow {
     /// The first revision. A name's first row also covers all revisions before.
     pub from: Revision,
-    /// The content.
     pub content: Content,
     /// It replaced other content under the same name, so it is part of the container hash. A name's first pin is not:
     /// recording what runs must restart nothing.
@@ -38,7 +37,6 @@ impl PinRow {
 /// What the members of a service got when they pulled a digest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PulledImage {
-    /// The service.
     pub service: Name,
     /// The pinned digest.
     pub digest: String,

@@ -112,7 +112,6 @@ pub enum PlatformBackupChange {
     Saved {
         /// Where. Refused if the spec names another repository by now.
         repository: String,
-        /// The snapshot.
         snapshot: PlatformSnapshot,
         /// The passphrase that opens it.
         passphrase: SecretRow,

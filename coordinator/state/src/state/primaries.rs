@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub struct Primaries {
     /// The slot that was last the primary, by [`Self::shard`].
     pub slots: BTreeMap<u32, u32>,
-    /// Changes that nobody planned.
+    /// Unplanned changes.
     pub failovers: u64,
     /// Changes made by an operation.
     pub switchovers: u64,

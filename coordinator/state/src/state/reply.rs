@@ -40,7 +40,6 @@ pub enum Rejected {
     Unknown {
         /// `host`, `service`, ...
         what: String,
-        /// Its name.
         name: String,
     },
     /// The object to create already exists.
@@ -48,21 +47,13 @@ pub enum Rejected {
     Exists {
         /// `host`, `service`, ...
         what: String,
-        /// Its name.
         name: String,
     },
     /// Another operation holds the service.
     #[error(
         "operation {operation} ({kind}) is in progress on `{service}`; see `muster op watch {operation}`"
     )]
-    Held {
-        /// The service.
-        service: Name,
-        /// The operation.
-        operation: OperationId,
-        /// What it does.
-        kind: String,
-    },
+    Held { service: Name, operation: OperationId, kind: String },
     /// A join token that cannot be used.
     #[error("this join token {why}; create a new one with `muster token`")]
     Token {
@@ -72,7 +63,6 @@ pub enum Rejected {
     /// A precondition of the command is not met.
     #[error("{why}")]
     Unfit {
-        /// Why.
         why: String,
         /// The code of that reason; empty from a coordinator of 0.1.
         #[serde(default, skip_serializing_if = "String::is_empty")]

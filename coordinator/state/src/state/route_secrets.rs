@@ -27,7 +27,7 @@ pub struct RouteSecretFailure {
     pub error: String,
     /// Consecutive failures with this source.
     pub count: u32,
-    /// When to try this source again; absent = never.
+    /// When to try this source again; `None` for never.
     pub retry: Option<Timestamp>,
     /// The gateway's requested restarts at the time: another one ends the wait. Absent if the server set the time.
     pub restarts: Option<u64>,

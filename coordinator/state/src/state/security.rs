@@ -61,7 +61,6 @@ pub enum TokenRole {
 pub struct TokenRow {
     /// What it is for.
     pub role: TokenRole,
-    /// Until when.
     pub expires: Timestamp,
     /// The key digest of the host or coordinator that used it.
     pub used_by: Option<String>,
@@ -74,7 +73,6 @@ pub struct Certificate {
     pub subject: String,
     /// SHA-256 of its public key, hex.
     pub key_digest: String,
-    /// Until when.
     pub expires: Timestamp,
     /// Why it was revoked, once it was.
     pub revoked: Option<String>,
@@ -92,11 +90,8 @@ pub struct ClientRow {
 /// One entry of the audit chain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditEntry {
-    /// Where in the log.
     pub index: LogIndex,
-    /// When.
     pub at: Timestamp,
-    /// Who.
     pub actor: String,
     /// The action and its outcome.
     pub action: String,
@@ -206,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_log_of_an_earlier_version_is_whole_and_so_is_the_one_that_follows() {
+    fn a_full_log_of_an_earlier_version_stays_intact() {
         let mut log = AuditLog { forgotten: String::new(), ..log_of(AUDIT_KEPT + 2) };
         assert_eq!(log.broken_at(), None);
         log.append(LogIndex(6_000), Timestamp(6_000), "admin", "uncordon a host");

@@ -26,7 +26,6 @@ pub const SERVED_REVISION: &str = "served-revision";
 /// The last revision that served. Its spec and its image pin are kept however many revisions follow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Served {
-    /// The revision.
     pub revision: Revision,
     /// The name of its image.
     pub image: String,
@@ -62,7 +61,6 @@ pub struct Removal {
 /// One service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Service {
-    /// Its spec.
     pub spec: Arc<ServiceSpec>,
     /// Revision of that spec.
     pub revision: Revision,

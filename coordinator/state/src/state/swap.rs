@@ -40,7 +40,6 @@ pub struct RestoreSpec {
 /// A service that is added to the spec together with the operation that gives it its data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Addition {
-    /// The service.
     pub service: Name,
     /// The validated spec that contains it.
     pub spec: Arc<PlatformSpec>,
@@ -112,7 +111,6 @@ pub struct Staged {
     pub slot: u32,
     /// The worker.
     pub member: MemberId,
-    /// Its host.
     pub host: HostId,
 }
 
@@ -124,7 +122,6 @@ pub enum SwapChange {
     Keep {
         /// The number of the set.
         set: u64,
-        /// Why.
         reason: KeptReason,
     },
     /// Holds the service and forgets that it was bootstrapped. Its members with data must be retired, and known to have stopped.
@@ -142,10 +139,7 @@ pub enum SwapChange {
     /// Ends the hold, and lets stopped members start.
     Release,
     /// Restores the rows of a kept set, with its members stopped, and forgets the set.
-    Return {
-        /// The set.
-        set: u64,
-    },
+    Return { set: u64 },
     /// Removes a held service from the platform and its spec.
     Abandon {
         /// Also delete its secrets.

@@ -36,10 +36,7 @@ pub enum UpgradeStep {
         primary: Option<MemberId>,
     },
     /// Stops the proxies, then the other members, then the primary.
-    Stop {
-        /// The primary.
-        primary: MemberId,
-    },
+    Stop { primary: MemberId },
     /// The worker copies the primary's data and upgrades the copy.
     Convert {
         /// The stopped primary.

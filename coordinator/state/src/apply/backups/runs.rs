@@ -33,7 +33,7 @@ impl Edit<'_> {
     fn queue(&mut self, new: BackupRequest) {
         self.row.request = Some(self.row.request.map_or(new, |old| BackupRequest {
             index: old.index.max(new.index),
-            // Whoever waits gets the full time limit.
+            // An awaited request gets the full time limit.
             since: if new.awaited { new.since } else { old.since },
             full: old.full || new.full,
             awaited: old.awaited || new.awaited,
