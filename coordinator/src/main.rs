@@ -194,7 +194,7 @@ fn main() -> ExitCode {
         Err(error) => {
             eprintln!("muster-coordinator: {error:#}");
             // The systemd unit does not restart after exit code 78.
-            if error.is::<run::Final>() { ExitCode::from(78) } else { ExitCode::FAILURE }
+            if error.is::<run::PermanentError>() { ExitCode::from(78) } else { ExitCode::FAILURE }
         }
     }
 }
@@ -206,62 +206,62 @@ fn say(lines: &[String]) {
 }
 
 async fn execute(arguments: Arguments) -> Result<()> {
-    let home = DataDir::new(&arguments.state_dir);
+    let data_dir = DataDir::new(&arguments.state_dir);
     match arguments.command {
         Command::Init { platform, advertise, name, context, timings } => {
-            let context = context.unwrap_or_else(|| home.path("admin.context.json"));
-            let wish = init::Init { platform, name, advertise, timings, context };
-            init::init(&home, &wish)?;
+            let context = context.unwrap_or_else(|| data_dir.path("admin.context.json"));
+            let options = init::Init { platform, name, advertise, timings, context };
+            init::init(&data_dir, &options)?;
             println!(
                 "created platform {}; the first administrator's context is in {}",
-                wish.platform,
-                wish.context.display()
+                options.platform,
+                options.context.display()
             );
             println!("next, on this host:\n  systemctl enable --now muster-coordinator");
-            println!("then {}", init::bring(&wish.context));
+            println!("then {}", init::import_instructions(&options.context));
             println!("  muster token host          # prints the command that joins a host");
             Ok(())
         }
         Command::Join { coordinator, token, advertise, name, timings } => {
-            let wish = init::Join { coordinators: coordinator, token, name, advertise, timings };
-            init::join(&home, &wish).await?;
+            let options = init::Join { coordinators: coordinator, token, name, advertise, timings };
+            init::join(&data_dir, &options).await?;
             println!("joined; next:\n  systemctl enable --now muster-coordinator");
             Ok(())
         }
         Command::Run { listen, advertise, snapshot_every, snapshot_keep, metrics_listen, .. } => {
             let every = Duration::from_millis(snapshot_every.0.0);
             let snapshots = snapshots::Schedule { every, keep: snapshot_keep };
-            run::run(&home, &run::RunOptions { listen, advertise, snapshots }, metrics_listen).await
+            run::run(&data_dir, &run::RunOptions { listen, advertise, snapshots }, metrics_listen).await
         }
         Command::Recover { others, i_have_compared, advertise } => {
-            let wish = recovery::Recover { others, compared: i_have_compared, advertise };
-            say(&recovery::recover(&home, &wish).await?);
+            let options = recovery::Recover { others, compared: i_have_compared, advertise };
+            say(&recovery::recover(&data_dir, &options).await?);
             Ok(())
         }
         Command::Restore { from, older, advertise } => {
-            let wish = recovery::Restore { from, older, advertise };
-            say(&recovery::restore(&home, &wish).await?);
+            let options = recovery::Restore { from, older, advertise };
+            say(&recovery::restore(&data_dir, &options).await?);
             Ok(())
         }
         Command::Snapshots => {
-            say(&snapshots::list(&home)?);
+            say(&snapshots::list(&data_dir)?);
             Ok(())
         }
         Command::Rebuild { from, without, advertise, name, context, timings } => {
-            let context = context.unwrap_or_else(|| home.path("admin.context.json"));
-            let wish = rebuild::Rebuild { from, without, name, advertise, timings, context };
-            say(&rebuild::rebuild(&home, &wish)?);
+            let context = context.unwrap_or_else(|| data_dir.path("admin.context.json"));
+            let options = rebuild::Rebuild { from, without, name, advertise, timings, context };
+            say(&rebuild::rebuild(&data_dir, &options)?);
             Ok(())
         }
         Command::Admin(Admin::Issue { name, role, out }) => {
             let role: Role = role.parse()?;
-            admin::ask_issue(&home, &name, role, &out).await?;
-            println!("created a context for {name}: {}", init::bring(&out));
+            admin::request_issue(&data_dir, &name, role, &out).await?;
+            println!("created a context for {name}: {}", init::import_instructions(&out));
             Ok(())
         }
         Command::Admin(Admin::Revoke { serial, why }) => {
             let serial = admin::serial_of(&serial);
-            admin::ask_revoke(&home, &serial, &why).await?;
+            admin::request_revoke(&data_dir, &serial, &why).await?;
             println!("revoked certificate {serial}");
             Ok(())
         }

@@ -51,7 +51,7 @@ pub fn platform(parts: &Parts, state: &State, stale: Option<Staleness>) -> Optio
             (one.leader, one.reachable) = (false, (one.endpoint == stale.coordinator).then_some(true));
         }
     } else {
-        let shown = |host| parts.heard.shown(state, host, &parts.clock);
+        let shown = |host| parts.liveness.shown(state, host, &parts.clock);
         local.liveness = state.hosts.keys().filter_map(|host| Some((host.clone(), shown(host)?))).collect();
     }
     let latest = with_latest_stamps(parts, state);

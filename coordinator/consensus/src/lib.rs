@@ -33,6 +33,6 @@ pub use leadership::Leadership;
 pub use membership::{Member, Status};
 pub use net::{DialError, Dialer, RaftService};
 pub use node::Applied;
-pub use offline::{Beginning, Position, Stopped, found};
+pub use offline::{NewGroup, Position, Stopped, create_group};
 pub use state_machine::{Check, Encode, StateMachine};
 pub use types::{Node, NodeId};

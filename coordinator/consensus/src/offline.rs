@@ -123,7 +123,7 @@ impl Stopped {
 
 /// The initial state of a new group.
 #[derive(Debug)]
-pub struct Beginning<'a> {
+pub struct NewGroup<'a> {
     /// The name of the new group, which keeps out the nodes of the old one.
     pub platform: &'a str,
     /// Its one member.
@@ -142,23 +142,23 @@ pub struct Beginning<'a> {
 ///
 /// # Errors
 /// The directory is not empty, or cannot be written.
-pub fn found(disk: &Arc<dyn Disk>, beginning: &Beginning<'_>) -> Result<(), StartError> {
+pub fn create_group(disk: &Arc<dyn Disk>, group: &NewGroup<'_>) -> Result<(), StartError> {
     if Identity::load(&**disk)?.is_some() {
         return Err(StartError::Raft(format!("{} is in use", disk.describe(""))));
     }
-    let node = &beginning.node;
-    let last = WireLogId { term: beginning.from.term, node: node.id, index: beginning.from.index };
+    let node = &group.node;
+    let last = WireLogId { term: group.from.term, node: node.id, index: group.from.index };
     let wire = WireNode { id: node.id, endpoint: node.endpoint.clone(), key: node.key.clone() };
     let head = SnapshotHead {
-        platform: beginning.platform.to_owned(),
+        platform: group.platform.to_owned(),
         last,
         membership_at: Some(last),
         membership: WireMembership { configs: vec![vec![node.id]], nodes: vec![wire] },
-        at_ms: beginning.at_ms,
+        at_ms: group.at_ms,
     };
-    Snapshots::open(Arc::clone(disk))?.write(&head, beginning.body)?;
-    let identity = Identity::new(beginning.platform, node.id, crate::consensus::random()?);
-    let term = beginning.term.max(beginning.from.term) + 1;
+    Snapshots::open(Arc::clone(disk))?.write(&head, group.body)?;
+    let identity = Identity::new(group.platform, node.id, crate::consensus::random()?);
+    let term = group.term.max(group.from.term) + 1;
     let memory = Memory::after_snapshot(last, WireVote { term, node: node.id, committed: false });
     log::create(&**disk, identity.log_id().unwrap_or_default(), Sizes::default(), &memory)?;
     identity.store(&**disk)

@@ -35,7 +35,7 @@ pub fn reachable(status: &Status, member: &Member) -> Option<bool> {
 /// Selects a leader for the member with the key `behind`, which rejects this leader's key because it was offline when this
 /// leader joined: the oldest reachable voter that joined earlier. `None` if there is none, or on a follower.
 #[must_use]
-pub fn elder(status: &Status, behind: &str) -> Option<u64> {
+pub fn older_voter(status: &Status, behind: &str) -> Option<u64> {
     let is_member = status.members.iter().any(|member| member.node.key == behind);
     let before = |m: &&Member| m.voter && m.node.id < status.node && m.node.key != behind;
     let elders = status.members.iter().filter(before).filter(|m| reachable(status, m) == Some(true));
@@ -48,9 +48,9 @@ pub fn elder(status: &Status, behind: &str) -> Option<u64> {
 pub fn successor(status: &Status, able: &[u64]) -> Option<u64> {
     let voters = status.members.iter().filter(|member| member.voter);
     let half = voters.clone().count() / 2;
-    let in_step = |m: &&Member| m.matched >= Some(status.last_log) && reachable(status, m) == Some(true);
+    let synced = |m: &&Member| m.matched >= Some(status.last_log) && reachable(status, m) == Some(true);
     let others = voters.filter(|member| member.node.id != status.node && able.contains(&member.node.id));
-    let others: Vec<u64> = others.filter(in_step).map(|member| member.node.id).collect();
+    let others: Vec<u64> = others.filter(synced).map(|member| member.node.id).collect();
     others.first().copied().filter(|_| others.len() > half)
 }
 
@@ -131,14 +131,14 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn who_does_not_know_the_leader_gets_the_first_one_that_joined_before_it() {
+    fn a_member_that_does_not_know_the_leader_gets_the_oldest_reachable_voter() {
         let (up, dead) = ((true, Some(90)), (true, Some(60_000)));
         let mut group = Status { node: 4, leader: Some(4), ..status(&[dead, up, dead, up, up]) };
-        assert_eq!(elder(&group, "k3"), Some(2));
-        assert_eq!(elder(&group, "k2"), None);
-        assert_eq!(elder(&group, "left behind by a recovery"), None);
+        assert_eq!(older_voter(&group, "k3"), Some(2));
+        assert_eq!(older_voter(&group, "k2"), None);
+        assert_eq!(older_voter(&group, "left behind by a recovery"), None);
         group.am_leader = false;
-        assert_eq!(elder(&group, "k3"), None);
+        assert_eq!(older_voter(&group, "k3"), None);
     }
 
     #[test]

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn time_that_was_ahead_runs_on_while_nothing_happens() {
+    async fn time_advances_from_a_log_timestamp_that_is_ahead() {
         let (clock, mut replica) = (Arc::new(ManualClock::new(1_000)), Replica::default());
         let time = LogTime::new(Arc::clone(&clock) as SharedClock, replica.clone());
         let (entries, applied) = watch::channel(0);
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_host_is_down_for_as_long_as_that_was_seen_here_although_the_logs_time_jumped() {
+    async fn a_jump_in_log_time_does_not_lengthen_an_outage() {
         let (clock, mut replica) = (Arc::new(ManualClock::new(1_000)), Replica::default());
         let time = LogTime::new(Arc::clone(&clock) as SharedClock, replica.clone());
         // A new host is down until its first heartbeat.

@@ -27,15 +27,15 @@ use crate::rpc::identity::PROGRAM;
 use pause::Pause;
 use unreached::Unreached;
 
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout of a `Hello` to one coordinator.
 pub const WAIT: Duration = Duration::from_millis(1_200);
 /// Timeout of a leadership transfer.
-const HANDOVER: Duration = Duration::from_secs(6);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The result of sending `Hello` to a coordinator.
 #[derive(Debug)]
-pub enum Answered {
+pub enum HelloOutcome {
     /// Its reply, and the findings in it.
     Hello(Box<HelloReply>, Findings),
     /// The peer rejected this node's certificate as revoked.
@@ -45,19 +45,19 @@ pub enum Answered {
 }
 
 /// Sends a plain `Hello` to the coordinator with this key.
-pub async fn hello(endpoint: &str, key: &str, tls: &Tls) -> Answered {
+pub async fn hello(endpoint: &str, key: &str, tls: &Tls) -> HelloOutcome {
     check(endpoint, key, tls, &Checks::default(), WAIT).await
 }
 
 /// Sends a `Hello` with checks to the coordinator with this key.
-pub async fn check(endpoint: &str, key: &str, tls: &Tls, checks: &Checks, wait: Duration) -> Answered {
+pub async fn check(endpoint: &str, key: &str, tls: &Tls, checks: &Checks, wait: Duration) -> HelloOutcome {
     greet(endpoint, key, tls, Vec::new(), checks, wait).await
 }
 
 /// Whether the coordinator with this key responds and confirms a feature.
 pub async fn supports(endpoint: &str, key: &str, tls: &Tls, feature: &str, wait: Duration) -> bool {
     let answer = greet(endpoint, key, tls, vec![feature.to_owned()], &Checks::default(), wait).await;
-    matches!(answer, Answered::Hello(reply, _) if reply.features.iter().any(|confirmed| confirmed == feature))
+    matches!(answer, HelloOutcome::Hello(reply, _) if reply.features.iter().any(|confirmed| confirmed == feature))
 }
 
 async fn greet(
@@ -67,9 +67,9 @@ async fn greet(
     features: Vec<String>,
     checks: &Checks,
     wait: Duration,
-) -> Answered {
+) -> HelloOutcome {
     let (Ok(key), Ok(config)) = (key.parse::<KeyDigest>(), tls.client_config()) else {
-        return Answered::Nothing;
+        return HelloOutcome::Nothing;
     };
     let mut request = HelloRequest {
         protocol_min: PROTOCOL_MIN,
@@ -86,10 +86,10 @@ async fn greet(
     match tokio::time::timeout(wait, ask).await {
         Ok(Some(Ok(reply))) => {
             let findings = read_findings(reply.get_ref(), checks);
-            Answered::Hello(Box::new(reply.into_inner()), findings)
+            HelloOutcome::Hello(Box::new(reply.into_inner()), findings)
         }
-        Ok(Some(Err(status))) if error_code::of(&status) == Some(ErrorCode::Revoked) => Answered::Revoked,
-        _ => Answered::Nothing,
+        Ok(Some(Err(status))) if error_code::of(&status) == Some(ErrorCode::Revoked) => HelloOutcome::Revoked,
+        _ => HelloOutcome::Nothing,
     }
 }
 
@@ -97,15 +97,15 @@ async fn greet(
 ///
 /// # Errors
 /// A process with this node's key responds at the advertised address.
-pub async fn refuse_double(home: &DataDir, node: &NodeFile, tls: &Tls) -> Result<()> {
-    let key = home.key()?.digest().to_string();
-    if let Answered::Hello(..) = hello(&node.advertise.to_string(), &key, tls).await {
-        bail!(double(home, node));
+pub async fn refuse_duplicate(data_dir: &DataDir, node: &NodeFile, tls: &Tls) -> Result<()> {
+    let key = data_dir.key()?.digest().to_string();
+    if let HelloOutcome::Hello(..) = hello(&node.advertise.to_string(), &key, tls).await {
+        bail!(duplicate_message(data_dir, node));
     }
     Ok(())
 }
 
-fn double(home: &DataDir, node: &NodeFile) -> String {
+fn duplicate_message(data_dir: &DataDir, node: &NodeFile) -> String {
     format!(
         "another process responds at {} as coordinator {} ({}) with the key from {}: this directory is in \
          use on two machines. A copy must not run, because it could vote twice. Stop the copy and delete \
@@ -113,7 +113,7 @@ fn double(home: &DataDir, node: &NodeFile) -> String {
         node.advertise,
         node.name,
         node.node,
-        home.path("").display()
+        data_dir.path("").display()
     )
 }
 
@@ -130,18 +130,18 @@ pub fn warn_of_foreign_address(node: &NodeFile) {
 
 /// Why this process must stop acting as a coordinator.
 #[derive(Debug)]
-pub enum Lost {
+pub enum StopReason {
     /// It was removed, or its certificate was revoked.
     Removed(String),
     /// Its address differs from the membership, or another process has its identity.
-    Unfit(String),
+    Misconfigured(String),
 }
 
 /// Resolves when this process must stop being a coordinator.
-pub async fn lost(home: &DataDir, node: &NodeFile, parts: &Parts) -> Lost {
+pub async fn lost(data_dir: &DataDir, node: &NodeFile, parts: &Parts) -> StopReason {
     let (mut turn, mut unreached, mut pause) = (0, Unreached::default(), Pause::default());
     loop {
-        match look(home, node, parts, turn, &mut unreached, &mut pause).await {
+        match check_membership(data_dir, node, parts, turn, &mut unreached, &mut pause).await {
             Ok(Some(lost)) => return lost,
             Ok(None) => {}
             Err(error) => tracing::warn!(
@@ -150,74 +150,74 @@ pub async fn lost(home: &DataDir, node: &NodeFile, parts: &Parts) -> Lost {
             ),
         }
         turn += 1;
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn look(
-    home: &DataDir,
+async fn check_membership(
+    data_dir: &DataDir,
     node: &NodeFile,
     parts: &Parts,
     turn: usize,
     unreached: &mut Unreached,
     pause: &mut Pause,
-) -> Result<Option<Lost>> {
+) -> Result<Option<StopReason>> {
     let members = parts.consensus.status().members;
     let own = members.iter().find(|member| member.node.id == node.node);
     if let Some(own) = own.filter(|own| own.node.endpoint != node.advertise.to_string()) {
-        return Ok(Some(Lost::Unfit(format!(
+        return Ok(Some(StopReason::Misconfigured(format!(
             "{} gives this coordinator's address as {}, but the other coordinators know it as {}: the \
              address cannot be edited. Remove this coordinator and join a new one: \
              docs/guides/coordinators.md",
-            home.path("identity/node.json").display(),
+            data_dir.path("identity/node.json").display(),
             node.advertise,
             own.node.endpoint
         ))));
     }
-    let key = home.key()?.digest().to_string();
-    if let Answered::Hello(reply, _) = hello(&node.advertise.to_string(), &key, &parts.tls).await
+    let key = data_dir.key()?.digest().to_string();
+    if let HelloOutcome::Hello(reply, _) = hello(&node.advertise.to_string(), &key, &parts.tls).await
         && reply.run != parts.run
     {
-        return Ok(Some(Lost::Unfit(double(home, node))));
+        return Ok(Some(StopReason::Misconfigured(duplicate_message(data_dir, node))));
     }
     let others = others(node, &parts.consensus);
     let Some((endpoint, key)) = others.get(turn % others.len().max(1)) else { return Ok(None) };
     let answer = if parts.consensus.status().am_leader {
-        ask_the_way(node, endpoint, key, parts, unreached).await
+        check_reachability(node, endpoint, key, parts, unreached).await
     } else {
         unreached.forget();
         hello(endpoint, key, &parts.tls).await
     };
-    let Answered::Revoked = answer else { return Ok(None) };
-    if !never_heard(home, endpoint, key, parts).await? {
-        return Ok(Some(Lost::Removed(format!(
+    let HelloOutcome::Revoked = answer else { return Ok(None) };
+    if !is_unknown_to_peer(data_dir, endpoint, key, parts).await? {
+        return Ok(Some(StopReason::Removed(format!(
             "coordinator {} ({}) was removed from platform {}, according to the coordinator at {endpoint}. \
              It is stopping and will not start again with this identity; to rejoin, move {} away and run \
              `muster-coordinator join`",
             node.name,
             node.node,
             node.platform,
-            home.path("").display()
+            data_dir.path("").display()
         ))));
     }
-    give_way(endpoint, key, parts, pause).await;
+    transfer_to_older_voter(endpoint, key, parts, pause).await;
     Ok(None)
 }
 
 /// Sends a leader's `Hello`, which has the peer connect back. Transfers leadership if a majority cannot, because agents and
 /// operators use the same address.
-async fn ask_the_way(
+async fn check_reachability(
     node: &NodeFile,
     endpoint: &str,
     key: &str,
     parts: &Parts,
     unreached: &mut Unreached,
-) -> Answered {
+) -> HelloOutcome {
     // The peer's connection attempt takes up to `WAIT`.
     let checks = Checks { reachability: true, ..Checks::default() };
     let answer = check(endpoint, key, &parts.tls, &checks, WAIT * 2).await;
-    if let Answered::Hello(_, findings) = &answer
-        && unreached.hear(key, !findings.caller_unreachable)
+    if let HelloOutcome::Hello(_, findings) = &answer
+        && unreached.record(key, !findings.caller_unreachable)
     {
         tracing::warn!(
             address = %node.advertise,
@@ -227,13 +227,13 @@ async fn ask_the_way(
              (docs/guides/coordinators.md); otherwise check the firewall"
         );
     }
-    if let Some(next) = unreached.make_way(&parts.consensus.status(), parts.clock.monotonic()) {
+    if let Some(next) = unreached.transfer_target(&parts.consensus.status(), parts.clock.monotonic()) {
         tracing::warn!(
             next,
             "transferring leadership: this coordinator is unreachable at its advertised address"
         );
         // The new leader cannot connect to this node either, so a successful transfer may go unconfirmed.
-        if let Err(error) = parts.consensus.transfer_leader(Some(next), HANDOVER).await {
+        if let Err(error) = parts.consensus.transfer_leader(Some(next), TRANSFER_TIMEOUT).await {
             tracing::info!(
                 %error,
                 "the new leader is unknown here, which is expected while other coordinators cannot connect \
@@ -245,10 +245,10 @@ async fn ask_the_way(
 }
 
 /// Transfers leadership because a member does not know this node's key, and cannot learn it while it rejects the leader.
-async fn give_way(endpoint: &str, key: &str, parts: &Parts, pause: &mut Pause) {
-    let elder = group::elder(&parts.consensus.status(), key);
-    let Some(elder) = elder.filter(|_| pause.is_over(parts.clock.monotonic())) else { return };
-    match parts.consensus.transfer_leader(Some(elder), HANDOVER).await {
+async fn transfer_to_older_voter(endpoint: &str, key: &str, parts: &Parts, pause: &mut Pause) {
+    let older_voter = group::older_voter(&parts.consensus.status(), key);
+    let Some(older_voter) = older_voter.filter(|_| pause.is_over(parts.clock.monotonic())) else { return };
+    match parts.consensus.transfer_leader(Some(older_voter), TRANSFER_TIMEOUT).await {
         Ok(leader) => {
             tracing::info!(
                 leader,
@@ -267,14 +267,14 @@ async fn give_way(endpoint: &str, key: &str, parts: &Parts, pause: &mut Pause) {
 /// Whether a peer rejects this node's key as unknown rather than revoked. During a CA rotation unknown keys are rejected,
 /// and a lagging peer lacks the newest. Acceptance by other peers proves nothing: coordinators that a recovery excluded
 /// still accept each other.
-async fn never_heard(home: &DataDir, endpoint: &str, key: &str, parts: &Parts) -> Result<bool> {
+async fn is_unknown_to_peer(data_dir: &DataDir, endpoint: &str, key: &str, parts: &Parts) -> Result<bool> {
     let (trust, pins) = (Arc::clone(parts.tls.trust()), Arc::clone(parts.tls.pins()));
     let nobody = Tls::new(None, trust, pins, Arc::clone(&parts.clock));
-    let checks = Checks { key_digest: Some(home.key()?.digest().to_string()), ..Checks::default() };
+    let checks = Checks { key_digest: Some(data_dir.key()?.digest().to_string()), ..Checks::default() };
     Ok(match check(endpoint, key, &nobody, &checks, WAIT).await {
-        Answered::Hello(_, findings) => findings.key_unknown,
+        HelloOutcome::Hello(_, findings) => findings.key_unknown,
         // Inconclusive; the next poll tries again.
-        Answered::Revoked | Answered::Nothing => true,
+        HelloOutcome::Revoked | HelloOutcome::Nothing => true,
     })
 }
 

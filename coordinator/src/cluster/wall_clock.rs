@@ -14,13 +14,13 @@ use muster_runtime::tasks::OnError;
 use muster_runtime::tls::Tls;
 
 use crate::cluster::checks::Checks;
-use crate::cluster::membership::{Answered, WAIT, check};
+use crate::cluster::membership::{HelloOutcome, WAIT, check};
 use crate::lifecycle::run::Parts;
 
 /// The largest step accepted without confirmation. Certificates signed after it are still valid on a clock five minutes
 /// slow.
 const STEP_MAX_MS: u64 = (BACKDATED.as_secs() - 300) * 1_000;
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Both clocks of the machine at one moment.
 #[derive(Debug, Clone, Copy)]
@@ -35,12 +35,12 @@ impl Reading {
     }
 
     /// The wall time expected at a later reading if the clock was not stepped.
-    fn run_on(self, later: Self) -> u64 {
+    fn extrapolate(self, later: Self) -> u64 {
         self.wall_ms.saturating_add(Millis::from(later.monotonic.saturating_sub(self.monotonic)).0)
     }
 
     fn fits(self, later: Self) -> bool {
-        self.run_on(later).abs_diff(later.wall_ms) <= STEP_MAX_MS
+        self.extrapolate(later).abs_diff(later.wall_ms) <= STEP_MAX_MS
     }
 }
 
@@ -48,14 +48,14 @@ impl Reading {
 #[derive(Debug)]
 pub struct FilteredClock {
     machine: SharedClock,
-    believed: Mutex<Reading>,
+    accepted: Mutex<Reading>,
 }
 
 impl FilteredClock {
     /// Accepts the system clock's current time as correct.
     #[must_use]
     pub fn new(machine: SharedClock) -> Self {
-        Self { believed: Mutex::new(Reading::of(machine.as_ref())), machine }
+        Self { accepted: Mutex::new(Reading::of(machine.as_ref())), machine }
     }
 
     /// Whether the system clock, unfiltered, is close to another coordinator's time.
@@ -65,24 +65,24 @@ impl FilteredClock {
     }
 
     /// The system clock's reading, if it is being ignored.
-    fn doubted(&self) -> Option<Reading> {
-        let (believed, now) = (self.believed(), Reading::of(self.machine.as_ref()));
-        (!believed.fits(now)).then_some(now)
+    fn unconfirmed(&self) -> Option<Reading> {
+        let (accepted, now) = (self.accepted(), Reading::of(self.machine.as_ref()));
+        (!accepted.fits(now)).then_some(now)
     }
 
-    fn believed(&self) -> MutexGuard<'_, Reading> {
-        self.believed.lock().unwrap_or_else(PoisonError::into_inner)
+    fn accepted(&self) -> MutexGuard<'_, Reading> {
+        self.accepted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Clock for FilteredClock {
     fn now_ms(&self) -> u64 {
-        let mut believed = self.believed();
+        let mut accepted = self.accepted();
         let now = Reading::of(self.machine.as_ref());
-        if believed.fits(now) {
-            *believed = now;
+        if accepted.fits(now) {
+            *accepted = now;
         }
-        believed.run_on(now)
+        accepted.extrapolate(now)
     }
 
     fn monotonic(&self) -> Duration {
@@ -100,15 +100,15 @@ pub fn start(parts: &Parts) {
 }
 
 async fn watch(parts: &Parts) {
-    let mut told: Option<Reading> = None;
+    let mut previous: Option<Reading> = None;
     loop {
-        tokio::time::sleep(LOOK).await;
-        let doubted = parts.steady.doubted();
-        let before = std::mem::replace(&mut told, doubted);
-        let Some(reading) = doubted else { continue };
-        let by_s = (i128::from(reading.wall_ms) - i128::from(parts.steady.now_ms())) / 1_000;
-        if most_agree(parts, reading).await {
-            *parts.steady.believed() = reading;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let unconfirmed = parts.filtered_clock.unconfirmed();
+        let before = std::mem::replace(&mut previous, unconfirmed);
+        let Some(reading) = unconfirmed else { continue };
+        let by_s = (i128::from(reading.wall_ms) - i128::from(parts.filtered_clock.now_ms())) / 1_000;
+        if majority_confirms(parts, reading).await {
+            *parts.filtered_clock.accepted() = reading;
             tracing::info!(%by_s, "the system clock was stepped; accepting the new time, which a majority of coordinators \
                  confirms");
         } else if before.is_none_or(|before| !before.fits(reading)) {
@@ -122,16 +122,16 @@ async fn watch(parts: &Parts) {
 }
 
 /// Whether a majority of the voters, counting this node, confirms a reading. Always true for a single coordinator.
-async fn most_agree(parts: &Parts, reading: Reading) -> bool {
+async fn majority_confirms(parts: &Parts, reading: Reading) -> bool {
     // TLS uses the new time: if the old one was far behind, no certificate is valid by it yet.
     let (trust, pins) = (Arc::clone(parts.tls.trust()), Arc::clone(parts.tls.pins()));
-    let tls = Tls::new(None, trust, pins, Arc::clone(&parts.steady.machine));
+    let tls = Tls::new(None, trust, pins, Arc::clone(&parts.filtered_clock.machine));
     let status = parts.consensus.status();
     let checks = Checks { clock_ms: Some(reading.wall_ms), ..Checks::default() };
     let (mut agree, mut all) = (1, 1);
     for other in status.members.iter().filter(|member| member.voter && member.node.id != status.node) {
         let answer = check(&other.node.endpoint, &other.node.key, &tls, &checks, WAIT).await;
-        agree += usize::from(matches!(answer, Answered::Hello(_, findings) if findings.clock_agrees));
+        agree += usize::from(matches!(answer, HelloOutcome::Hello(_, findings) if findings.clock_agrees));
         all += 1;
     }
     2 * agree > all
@@ -153,16 +153,16 @@ mod tests {
     }
 
     #[test]
-    fn after_a_long_step_time_runs_on_from_before_it() {
+    fn a_large_step_is_ignored() {
         for wrong in [NOW + HOUR, NOW - HOUR, NOW + TEN_YEARS, NOW - TEN_YEARS] {
             let (machine, clock) = clocks();
             machine.set_wall_ms(wrong);
             assert_eq!(clock.now_ms(), NOW);
             machine.advance(Duration::from_millis(2 * HOUR));
             assert_eq!(clock.now_ms(), NOW + 2 * HOUR);
-            assert_eq!(clock.doubted().map(|reading| reading.wall_ms), Some(wrong + 2 * HOUR));
+            assert_eq!(clock.unconfirmed().map(|reading| reading.wall_ms), Some(wrong + 2 * HOUR));
             machine.set_wall_ms(NOW + 2 * HOUR + 7);
-            assert!(clock.doubted().is_none());
+            assert!(clock.unconfirmed().is_none());
             assert_eq!(clock.now_ms(), NOW + 2 * HOUR + 7);
         }
     }
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_confirmed_by_the_machines_clock_also_where_that_is_doubted() {
+    fn a_peers_time_is_compared_with_the_unfiltered_clock() {
         let (machine, clock) = clocks();
         let (now, later) = (NOW + 5_000, NOW + 2 * HOUR);
         assert!(clock.confirms(now) && !clock.confirms(later));

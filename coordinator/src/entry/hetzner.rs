@@ -72,7 +72,7 @@ pub async fn obstacles(
         let zones = server["location"]["network_zone"]
             .as_str()
             .zip(floating["home_location"]["network_zone"].as_str());
-        ensure!(zones.is_none_or(|(own, home)| own == home), "its server is in another network zone");
+        ensure!(zones.is_none_or(|(own, data_dir)| own == data_dir), "its server is in another network zone");
         Ok(())
     };
     Ok(candidates.iter().map(|candidate| check(candidate).err().map(|error| error.to_string())).collect())

@@ -27,14 +27,14 @@ pub fn ack(consensus: &Consensus, state: &State, host: &HostId, sequence: u64) -
         fenced: impaired::fenced_addresses(state).iter().map(ToString::to_string).collect(),
         ca: state.ca.as_ref().map(|ca| mark(&ca.bundle())).unwrap_or_default(),
         quiet: state.operations.values().all(|operation| operation.outcome.is_some()),
-        images: if sequence % IMAGES_EVERY == 1 { whole(retained(state)) } else { Vec::new() },
+        images: if sequence % IMAGES_EVERY == 1 { complete_or_empty(retained(state)) } else { Vec::new() },
     })
 }
 
 /// The other hosts that are down. Each agent checks for itself whether they are also unreachable.
 fn down_hosts(state: &State, asking: &HostId) -> Vec<DownHost> {
     let down = state.hosts.iter().filter(|(id, host)| *id != asking && !host.is_up());
-    let said = down.map(|(id, host)| {
+    let entries = down.map(|(id, host)| {
         let addresses = state.members_on(id).flat_map(|(_, member)| &member.addresses);
         DownHost {
             host: id.to_string(),
@@ -43,11 +43,11 @@ fn down_hosts(state: &State, asking: &HostId) -> Vec<DownHost> {
             addresses: addresses.map(|attachment| attachment.address.to_string()).collect(),
         }
     });
-    said.collect()
+    entries.collect()
 }
 
 /// Agents prune images that are not listed, so the list must not be truncated. An empty list prunes nothing.
-fn whole(list: BTreeSet<String>) -> Vec<String> {
+fn complete_or_empty(list: BTreeSet<String>) -> Vec<String> {
     if list.len() > IMAGES_MAX { Vec::new() } else { list.into_iter().collect() }
 }
 
@@ -56,9 +56,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_of_images_is_whole_or_not_said() {
+    fn an_oversized_image_list_is_omitted_rather_than_truncated() {
         let list = |count: usize| (0..count).map(|number| format!("app:{number}")).collect();
-        assert_eq!(whole(list(IMAGES_MAX)).len(), IMAGES_MAX);
-        assert!(whole(list(IMAGES_MAX + 1)).is_empty());
+        assert_eq!(complete_or_empty(list(IMAGES_MAX)).len(), IMAGES_MAX);
+        assert!(complete_or_empty(list(IMAGES_MAX + 1)).is_empty());
     }
 }

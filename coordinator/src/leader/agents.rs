@@ -15,7 +15,7 @@ use super::{Leader, TICK};
 use crate::leader::sessions::json;
 
 impl Leader {
-    pub(super) async fn tend_agents(&self) {
+    pub(super) async fn distribute_plans(&self) {
         let mut applied = self.parts.consensus.watch_applied();
         let mut sessions = self.parts.sessions.watch();
         loop {

@@ -77,7 +77,7 @@ impl Leader {
     ) -> Result<(i64, String), BackupError> {
         let found = find(&self.parts.replica.state());
         let (member, host) = found.ok_or_else(|| unavailable("is not running"))?;
-        let mut expected = self.parts.programs.expect(&host);
+        let mut expected = self.parts.exec_sessions.expect(&host);
         let argv = [BACKUP_SERVICE].iter().chain(arguments).map(ToString::to_string).collect();
         let start = ProgramRequest {
             request: expected.number,

@@ -7,31 +7,31 @@ use muster_consensus::{Member, Status};
 
 use super::Leader;
 use crate::cluster::group::{self, reachable};
-use crate::cluster::membership::{Answered, hello};
+use crate::cluster::membership::{HelloOutcome, hello};
 
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of a membership change or leadership transfer.
-const WITHIN: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most entries by which a learner may lag and still be promoted.
 const BEHIND_MAX: u64 = 50;
 /// Minimum time between attempts to transfer leadership.
-const GIVE_WAY_EVERY: Duration = Duration::from_secs(60);
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Leader {
-    pub(super) async fn tend_coordinators(&self) {
+    pub(super) async fn maintain_group(&self) {
         let mut half_changed = false;
         let mut leads_since = self.parts.clock.monotonic();
         loop {
             half_changed = self.finish_change(half_changed).await;
-            leads_since = self.give_way(leads_since).await;
+            leads_since = self.transfer_if_disk_full(leads_since).await;
             let ready = to_promote(&self.parts.consensus.status());
             if !ready.is_empty() {
-                match self.parts.consensus.promote(ready.clone(), WITHIN).await {
+                match self.parts.consensus.promote(ready.clone(), CHANGE_TIMEOUT).await {
                     Ok(()) => tracing::info!(?ready, "coordinators promoted to voters"),
                     Err(error) => tracing::warn!(%error, "cannot promote a coordinator to voter"),
                 }
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -42,7 +42,7 @@ impl Leader {
         if !consensus.is_half_changed() || !seen {
             return consensus.is_half_changed();
         }
-        match consensus.finish_change(WITHIN).await {
+        match consensus.finish_change(CHANGE_TIMEOUT).await {
             Ok(()) => tracing::info!("completed an interrupted Raft membership change"),
             Err(error) => tracing::warn!(%error, "cannot complete an interrupted Raft membership change"),
         }
@@ -51,21 +51,21 @@ impl Leader {
 
     /// Transfers leadership if the disk is full, because this leader then rejects every change. Takes and returns the time
     /// of the election or of the last attempt.
-    async fn give_way(&self, since: Duration) -> Duration {
+    async fn transfer_if_disk_full(&self, since: Duration) -> Duration {
         let (consensus, now) = (&self.parts.consensus, self.parts.clock.monotonic());
-        if !consensus.status().disk_full || now.saturating_sub(since) < GIVE_WAY_EVERY {
+        if !consensus.status().disk_full || now.saturating_sub(since) < TRANSFER_INTERVAL {
             return since;
         }
-        let mut roomy = Vec::new();
+        let mut with_space = Vec::new();
         for member in consensus.status().members {
             let answer = hello(&member.node.endpoint, &member.node.key, &self.parts.tls).await;
-            if matches!(answer, Answered::Hello(_, findings) if !findings.disk_full) {
-                roomy.push(member.node.id);
+            if matches!(answer, HelloOutcome::Hello(_, findings) if !findings.disk_full) {
+                with_space.push(member.node.id);
             }
         }
-        if let Some(next) = successor(&consensus.status(), &roomy) {
+        if let Some(next) = successor(&consensus.status(), &with_space) {
             tracing::warn!(next, "transferring leadership: this coordinator's disk is full");
-            if let Err(error) = consensus.transfer_leader(Some(next), WITHIN).await {
+            if let Err(error) = consensus.transfer_leader(Some(next), CHANGE_TIMEOUT).await {
                 tracing::warn!(%error, "the disk is full and the leadership transfer failed");
             }
         }
@@ -75,8 +75,8 @@ impl Leader {
 
 /// The next leader if this node's disk is full. `None` if no quorum has free space: this leader at least rejects changes
 /// immediately.
-fn successor(status: &Status, roomy: &[u64]) -> Option<u64> {
-    group::successor(status, roomy).filter(|_| status.disk_full)
+fn successor(status: &Status, with_space: &[u64]) -> Option<u64> {
+    group::successor(status, with_space).filter(|_| status.disk_full)
 }
 
 /// The learners to promote so that the number of voters is odd. Two voters are worse than one: losing either loses the
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_are_given_in_pairs_and_only_to_those_that_caught_up_and_answer() {
+    fn only_synced_reachable_learners_are_promoted_in_pairs() {
         let (voter, ready, behind, dead) =
             ((true, 1_000, 0), (false, 990, 0), (false, 1, 0), (false, 990, 60));
         assert!(to_promote(&status(&[voter, ready])).is_empty());
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_room_makes_way_if_those_with_room_can_agree_without_it() {
+    fn a_leader_with_a_full_disk_transfers_to_a_quorum_with_free_space() {
         let (voter, behind, dead) = ((true, 1_000, 0), (true, 990, 0), (true, 1_000, 60));
         let full = |members: &[(bool, u64, u64)]| Status { disk_full: true, ..status(members) };
         let three = [voter, voter, voter];

@@ -16,21 +16,21 @@ use crate::leader::ack::ack;
 use crate::leader::sessions::Sessions;
 
 /// Adds at most this much to the time needed to detect that a host is down.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Shortest time between two checks, however many heartbeats arrive.
 const SPACING: Duration = Duration::from_millis(5);
 
 /// The leader's liveness tracker, shared with views. Empty on a follower.
 #[derive(Debug, Clone, Default)]
-pub struct Heard(Arc<Mutex<Option<Tracker>>>);
+pub struct LivenessTracker(Arc<Mutex<Option<Tracker>>>);
 
 /// The monotonic clock as a timestamp, so that a step of the wall clock marks no host as down.
 fn monotonic(clock: &SharedClock) -> Timestamp {
     Timestamp(Millis::from(clock.monotonic()).0)
 }
 
-impl Heard {
+impl LivenessTracker {
     fn with<T>(&self, act: impl FnOnce(&mut Option<Tracker>) -> T) -> T {
         act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -51,7 +51,7 @@ impl Heard {
         self.with(|tracker| *tracker = None);
     }
 
-    fn hear(&self, sessions: &Sessions, now: Timestamp) {
+    fn record_heartbeats(&self, sessions: &Sessions, now: Timestamp) {
         let heartbeats = sessions.heartbeats();
         self.with(|tracker| {
             let tracker = tracker.get_or_insert_with(|| Tracker::new(now));
@@ -70,25 +70,25 @@ impl Heard {
 
 impl Leader {
     pub(super) async fn watch_liveness(&self) {
-        let (heard, clock) = (&self.parts.heard, &self.parts.clock);
-        heard.clear();
+        let (liveness, clock) = (&self.parts.liveness, &self.parts.clock);
+        liveness.clear();
         loop {
-            heard.hear(&self.parts.sessions, monotonic(clock));
+            liveness.record_heartbeats(&self.parts.sessions, monotonic(clock));
             let state = self.parts.replica.state();
-            let changes = heard.with(|tracker| {
+            let changes = liveness.with(|tracker| {
                 tracker
                     .as_mut()
                     .map(|tracker| tracker.transitions(&state, monotonic(clock)))
                     .unwrap_or_default()
             });
             drop(state);
-            let (liveness, silences): (Vec<_>, Vec<_>) =
+            let (transitions, silences): (Vec<_>, Vec<_>) =
                 changes.iter().partition(|change| !matches!(change.what, CommandKind::HostSilence { .. }));
-            for change in &liveness {
+            for change in &transitions {
                 self.propose_command(change).await;
             }
-            if !liveness.is_empty() {
-                self.tell_who_is_down();
+            if !transitions.is_empty() {
+                self.broadcast_down_hosts();
             }
             for change in silences {
                 self.propose_command(change).await;
@@ -96,13 +96,13 @@ impl Leader {
             tokio::select! {
                 biased;
                 () = self.parts.sessions.silence_changed() => tokio::time::sleep(SPACING).await,
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
     /// Sends the list of down hosts without waiting for heartbeats: until agents have it, clients hang on unreachable hosts.
-    fn tell_who_is_down(&self) {
+    fn broadcast_down_hosts(&self) {
         let state = self.parts.replica.state();
         for host in self.parts.sessions.views().into_keys() {
             // A disconnected agent gets the list with its next heartbeat.

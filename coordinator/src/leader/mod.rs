@@ -28,7 +28,7 @@ mod state_copies;
 pub mod tag_cache;
 mod throttle;
 
-pub use liveness::Heard;
+pub use liveness::LivenessTracker;
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ impl Leader {
             () = duties => {}
             () = lost => {}
         }
-        self.parts.heard.clear();
+        self.parts.liveness.clear();
         self.parts.sessions.close(group::leader_endpoint(&self.parts.consensus));
     }
 
@@ -76,8 +76,8 @@ impl Leader {
             self.reconcile(),
             self.watch_liveness(),
             self.observe(),
-            self.tend_agents(),
-            self.tend_coordinators(),
+            self.distribute_plans(),
+            self.maintain_group(),
             self.offer_images(),
             self.raise_format(),
             self.pin_images(),
@@ -88,7 +88,7 @@ impl Leader {
             self.announce_problems(),
             self.deliver_notifications(),
             self.keep_platform_snapshots(),
-            self.give_keepsakes()
+            self.distribute_state_copies()
         );
     }
 
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_leadership_that_was_lost_and_won_again_unseen_has_ended() {
+    async fn reelection_ends_the_previous_leadership() {
         let this = Leadership { leader: Some(1), term: 3, am_leader: true };
         let (changes, mut leadership) = watch::channel(this);
         changes.send_replace(Leadership { term: 5, ..this });

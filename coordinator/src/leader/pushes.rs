@@ -10,20 +10,20 @@ use muster_proto::agents::{ImageBuild, ImageOffer};
 use tokio::sync::Notify;
 
 /// Concurrent downloads by hosts. Bounds the coordinator's memory and bandwidth.
-pub const AT_ONCE: usize = 4;
+pub const DOWNLOADS_MAX: usize = 4;
 /// Pushes that are remembered, and those of one owner that are under way.
 const REMEMBERED: usize = 32;
 const UNDER_WAY: usize = 2;
 /// The time after which an unanswered offer is repeated.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const OFFER_RETRY: Duration = Duration::from_secs(5);
 /// The offer is repeated to a downloading host that has been silent for this long.
-const TELL_AGAIN: Duration = Duration::from_secs(15);
+const DOWNLOAD_RETRY: Duration = Duration::from_secs(15);
 /// The same for a host that is loading the image, which can take Docker a long time.
-const LOADING: Duration = Duration::from_secs(60);
+const LOAD_RETRY: Duration = Duration::from_secs(60);
 /// How long to wait for a disconnected host. All agents must reconnect after an election.
-const ABSENT: Duration = Duration::from_secs(15);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// A connected, idle host fails if it does not respond within this time. Older agents never respond.
-const MUTE: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// A client that has been silent for this long is considered gone.
 const IDLE: Duration = Duration::from_secs(120);
 /// An upload that is silent for this long blocks no other transfer. Pipelines are often cancelled.
@@ -104,9 +104,9 @@ struct Push {
     ready: bool,
     /// The leader has yet to take the archive for itself.
     is_awaited: bool,
-    gives_up: Duration,
+    expires: Duration,
     /// The time of the client's last request.
-    heard: Duration,
+    last_request: Duration,
     hosts: BTreeMap<HostId, Progress>,
 }
 
@@ -127,12 +127,12 @@ impl Push {
     /// Whether it is an operator's, and is making progress.
     fn is_active(&self, now: Duration) -> bool {
         let is_copy = matches!(self.order.purpose, Purpose::Copy { .. });
-        !is_copy && !self.is_over() && now.saturating_sub(self.heard) < STALLED
+        !is_copy && !self.is_over() && now.saturating_sub(self.last_request) < STALLED
     }
 
     fn join(&mut self, order: Order, now: Duration) {
-        self.heard = now;
-        self.gives_up = now + order.deadline;
+        self.last_request = now;
+        self.expires = now + order.deadline;
         for (id, name) in &order.hosts {
             let host = self.hosts.entry(id.clone()).or_insert_with(|| Progress::new(name, now));
             if host.state == PushState::Failed {
@@ -142,10 +142,11 @@ impl Push {
         self.order = order;
     }
 
-    fn give_up_late(&mut self, now: Duration) {
-        if now >= self.gives_up {
+    fn fail_if_expired(&mut self, now: Duration) {
+        if now >= self.expires {
             self.fail_all("timed out: push the image again with a longer --timeout");
-        } else if self.order.owner().is_some() && !self.ready && now.saturating_sub(self.heard) >= IDLE {
+        } else if self.order.owner().is_some() && !self.ready && now.saturating_sub(self.last_request) >= IDLE
+        {
             self.fail_all("the upload stopped: push the image again");
         }
     }
@@ -169,8 +170,8 @@ impl Progress {
         why.clone_into(&mut self.text);
     }
 
-    fn is_mute(&self, now: Duration) -> bool {
-        self.state == PushState::Asked && now.saturating_sub(self.free) >= MUTE
+    fn is_unresponsive(&self, now: Duration) -> bool {
+        self.state == PushState::Asked && now.saturating_sub(self.free) >= RESPONSE_TIMEOUT
     }
 
     fn quiet_for(&self, span: Duration, now: Duration) -> bool {
@@ -219,12 +220,12 @@ impl Pushes {
         if all.len() >= REMEMBERED {
             all.retain(|_, push| !push.is_over());
         }
-        let gives_up = now + order.deadline;
+        let expires = now + order.deadline;
         let is_awaited = order.hosts.is_empty() && matches!(order.purpose, Purpose::Copy { .. });
         let hosts = order.hosts.iter().map(|(id, name)| (id.clone(), Progress::new(name, now))).collect();
         all.insert(
             order.sha256.clone(),
-            Push { order, ready: false, is_awaited, gives_up, heard: now, hosts },
+            Push { order, ready: false, is_awaited, expires, last_request: now, hosts },
         );
         Ok(())
     }
@@ -249,7 +250,7 @@ impl Pushes {
     pub fn expected(&self, sha256: &str, now: Duration) -> Option<u64> {
         let mut all = self.all();
         let push = all.get_mut(sha256).filter(|push| !push.is_over() && !push.ready)?;
-        push.heard = now;
+        push.last_request = now;
         Some(push.order.size)
     }
 
@@ -261,11 +262,11 @@ impl Pushes {
     }
 
     /// Records that an archive is complete, and whether its digest matched.
-    pub fn arrived(&self, sha256: &str, right: bool) {
+    pub fn arrived(&self, sha256: &str, verified: bool) {
         if let Some(push) = self.all().get_mut(sha256) {
-            push.ready = right;
+            push.ready = verified;
             self.changed.notify_one();
-            if !right {
+            if !verified {
                 push.fail_all(
                     "the archive that the coordinator received has the wrong checksum: push the image again",
                 );
@@ -292,7 +293,7 @@ impl Pushes {
     }
 
     /// Records the state that a host reports. A final state never changes.
-    pub fn answered(&self, host: &HostId, sha256: &str, state: PushState, text: &str, now: Duration) {
+    pub fn record_state(&self, host: &HostId, sha256: &str, state: PushState, text: &str, now: Duration) {
         let mut all = self.all();
         let Some(progress) = all.get_mut(sha256).and_then(|push| push.hosts.get_mut(host)) else { return };
         let asks_only = matches!(state, PushState::Asked | PushState::Receiving);
@@ -312,12 +313,12 @@ impl Pushes {
     pub fn due(&self, connected: &[HostId], now: Duration) -> Vec<(HostId, ImageOffer)> {
         let mut all = self.all();
         let receives = |host: &&Progress| host.state == PushState::Receiving;
-        let mut turns = AT_ONCE
+        let mut turns = DOWNLOADS_MAX
             .saturating_sub(all.values().flat_map(|push| push.hosts.values()).filter(receives).count());
         let busy = busy(&all);
-        let mut said = Vec::new();
+        let mut offers = Vec::new();
         for push in all.values_mut() {
-            push.give_up_late(now);
+            push.fail_if_expired(now);
             let offer = |ready| ImageOffer {
                 sha256: push.order.sha256.clone(),
                 size: push.order.size,
@@ -347,7 +348,7 @@ impl Pushes {
                 if !here || busy.contains(id) {
                     host.free = now;
                 }
-                if host.is_mute(now) {
+                if host.is_unresponsive(now) {
                     let why = format!(
                         "its agent does not respond and may be older than the coordinator: check its \
                          version with `muster host show {}`, and see docs/guides/upgrade.md",
@@ -355,17 +356,17 @@ impl Pushes {
                     );
                     host.fail(&why);
                 }
-                if let Some(ready) = next_word(host, here, push.ready, turns, now) {
+                if let Some(ready) = next_offer(host, here, push.ready, turns, now) {
                     turns -= usize::from(host.state == PushState::Wanted);
                     if ready && host.state == PushState::Wanted {
                         host.state = PushState::Receiving;
                     }
                     host.last = Some(now);
-                    said.push((id.clone(), offer(ready)));
+                    offers.push((id.clone(), offer(ready)));
                 }
             }
         }
-        said
+        offers
     }
 
     /// Restarts the hosts' timeouts after an election, to give agents time to reconnect.
@@ -380,8 +381,8 @@ impl Pushes {
     pub fn over(&self, now: Duration) -> Vec<String> {
         let mut all = self.all();
         // A former leader no longer calls `due`, but must still expire its archives.
-        all.values_mut().for_each(|push| push.give_up_late(now));
-        all.retain(|_, push| now.saturating_sub(push.heard) < RESULTS || !push.is_over());
+        all.values_mut().for_each(|push| push.fail_if_expired(now));
+        all.retain(|_, push| now.saturating_sub(push.last_request) < RESULTS || !push.is_over());
         let over = all.values().filter(|push| push.ready && push.is_over());
         over.map(|push| push.order.sha256.clone()).collect()
     }
@@ -397,7 +398,7 @@ impl Pushes {
     pub fn view(&self, sha256: &str, received: u64, now: Duration) -> Option<PushView> {
         let mut all = self.all();
         let push = all.get_mut(sha256)?;
-        push.heard = now;
+        push.last_request = now;
         let hosts = push.hosts.values().map(|host| PushHostView {
             host: host.name.clone(),
             state: host.state,
@@ -419,7 +420,7 @@ impl Pushes {
 fn admit(all: &BTreeMap<String, Push>, order: &Order, now: Duration) -> Result<(), String> {
     match all.get(&order.sha256).filter(|push| !push.is_over()) {
         Some(push) if push.order.owner() == order.owner() => return Ok(()),
-        Some(push) if push.ready || now.saturating_sub(push.heard) < STALLED => {
+        Some(push) if push.ready || now.saturating_sub(push.last_request) < STALLED => {
             return Err("another operator is pushing the same archive".to_owned());
         }
         _ => {}
@@ -440,25 +441,27 @@ fn busy(all: &BTreeMap<String, Push>) -> BTreeSet<HostId> {
 }
 
 /// `Some(may_download)` if an offer is due for this host. Marks a host that stays disconnected as failed.
-fn next_word(host: &mut Progress, here: bool, ready: bool, turns: usize, now: Duration) -> Option<bool> {
+fn next_offer(host: &mut Progress, here: bool, ready: bool, turns: usize, now: Duration) -> Option<bool> {
     match host.state {
-        PushState::Asked if now.saturating_sub(host.seen) >= ABSENT => {
+        PushState::Asked if now.saturating_sub(host.seen) >= RECONNECT_TIMEOUT => {
             host.fail("its agent is not connected: push again when it reconnects");
             None
         }
         // Otherwise it would hold its download slot and the client until the deadline. It blocks nothing before the archive
         // is ready.
         PushState::Wanted | PushState::Receiving | PushState::Loading
-            if ready && now.saturating_sub(host.seen) >= MUTE && host.quiet_for(MUTE, now) =>
+            if ready
+                && now.saturating_sub(host.seen) >= RESPONSE_TIMEOUT
+                && host.quiet_for(RESPONSE_TIMEOUT, now) =>
         {
             host.fail("its agent disconnected: push again when it reconnects");
             None
         }
         _ if !here => None,
-        PushState::Asked => host.quiet_for(ASK_AGAIN, now).then_some(false),
+        PushState::Asked => host.quiet_for(OFFER_RETRY, now).then_some(false),
         PushState::Wanted => (ready && turns > 0).then_some(true),
-        PushState::Receiving => host.quiet_for(TELL_AGAIN, now).then_some(true),
-        PushState::Loading => host.quiet_for(LOADING, now).then_some(true),
+        PushState::Receiving => host.quiet_for(DOWNLOAD_RETRY, now).then_some(true),
+        PushState::Loading => host.quiet_for(LOAD_RETRY, now).then_some(true),
         PushState::Had | PushState::Loaded | PushState::Failed => None,
     }
 }

@@ -28,43 +28,43 @@ fn states(pushes: &Pushes, sha256: &str) -> Vec<PushState> {
 }
 
 #[test]
-fn hosts_are_asked_first_and_fetch_a_few_at_a_time_once_all_is_here() {
+fn hosts_download_a_complete_archive_with_limited_concurrency() {
     let (pushes, hosts): (Pushes, Vec<HostId>) = (Pushes::default(), (1..=6).map(host).collect());
     pushes.begin(order("a", 6), at(0)).unwrap();
     let asked = pushes.due(&hosts, at(0));
     assert!(asked.len() == 6 && asked.iter().all(|(_, offer)| !offer.ready));
     assert!(pushes.due(&hosts, at(1)).is_empty());
-    pushes.answered(&hosts[0], "a", PushState::Had, "", at(1));
+    pushes.record_state(&hosts[0], "a", PushState::Had, "", at(1));
     for host in &hosts[1..] {
-        pushes.answered(host, "a", PushState::Wanted, "", at(1));
+        pushes.record_state(host, "a", PushState::Wanted, "", at(1));
     }
     assert!(pushes.due(&hosts, at(2)).is_empty(), "nothing is here yet");
     assert!(!pushes.may_fetch(&hosts[1], "a", 0, at(2)));
     pushes.arrived("a", true);
-    let told = pushes.due(&hosts, at(3));
-    assert_eq!(told.len(), AT_ONCE);
-    assert!(told.iter().all(|(_, offer)| offer.ready));
+    let offers = pushes.due(&hosts, at(3));
+    assert_eq!(offers.len(), DOWNLOADS_MAX);
+    assert!(offers.iter().all(|(_, offer)| offer.ready));
     assert!(pushes.may_fetch(&hosts[1], "a", 256, at(3)));
     assert!(!pushes.may_fetch(&hosts[5], "a", 0, at(3)), "it is not its turn");
     assert!(!pushes.may_fetch(&host(9), "a", 0, at(3)), "it is not meant for that host");
-    pushes.answered(&hosts[1], "a", PushState::Loading, "", at(4));
+    pushes.record_state(&hosts[1], "a", PushState::Loading, "", at(4));
     assert_eq!(pushes.due(&hosts, at(4)).len(), 1, "the next one's turn");
     for host in &hosts[1..] {
-        pushes.answered(host, "a", PushState::Loaded, "", at(5));
+        pushes.record_state(host, "a", PushState::Loaded, "", at(5));
     }
-    pushes.answered(&hosts[1], "a", PushState::Failed, "late", at(6));
+    pushes.record_state(&hosts[1], "a", PushState::Failed, "late", at(6));
     assert_eq!(states(&pushes, "a")[1], PushState::Loaded);
     assert_eq!(pushes.over(at(6)), ["a"]);
     assert!(pushes.over(at(700)).is_empty() && pushes.view("a", 0, at(700)).is_none());
 }
 
 #[test]
-fn a_host_that_says_nothing_is_told_again_and_one_that_is_away_is_given_up() {
+fn a_silent_host_gets_another_offer_and_a_disconnected_one_fails() {
     let (pushes, hosts) = (Pushes::default(), [host(1)]);
     pushes.begin(order("a", 2), at(0)).unwrap();
     assert_eq!(pushes.due(&hosts, at(0)).len(), 1);
     assert_eq!(pushes.due(&hosts, at(6)).len(), 1);
-    pushes.answered(&hosts[0], "a", PushState::Wanted, "", at(7));
+    pushes.record_state(&hosts[0], "a", PushState::Wanted, "", at(7));
     pushes.arrived("a", true);
     assert_eq!(pushes.due(&hosts, at(8)).len(), 1);
     assert!(pushes.due(&hosts, at(12)).is_empty());
@@ -78,11 +78,11 @@ fn a_host_that_says_nothing_is_told_again_and_one_that_is_away_is_given_up() {
 }
 
 #[test]
-fn a_repeated_push_goes_on_and_failed_hosts_are_asked_again() {
+fn a_repeated_push_resumes_and_retries_failed_hosts() {
     let pushes = Pushes::default();
     pushes.begin(order("a", 2), at(0)).unwrap();
-    pushes.answered(&host(1), "a", PushState::Had, "", at(1));
-    pushes.answered(&host(2), "a", PushState::Wanted, "", at(1));
+    pushes.record_state(&host(1), "a", PushState::Had, "", at(1));
+    pushes.record_state(&host(2), "a", PushState::Wanted, "", at(1));
     pushes.begin(order("a", 2), at(2)).unwrap();
     assert_eq!(states(&pushes, "a"), [PushState::Had, PushState::Wanted]);
     pushes.arrived("a", false);
@@ -92,7 +92,7 @@ fn a_repeated_push_goes_on_and_failed_hosts_are_asked_again() {
 }
 
 #[test]
-fn only_two_are_under_way_unless_their_operators_are_gone() {
+fn at_most_two_pushes_are_active_unless_their_clients_are_gone() {
     let pushes = Pushes::default();
     pushes.begin(order("a", 1), at(0)).unwrap();
     pushes.begin(order("b", 1), at(0)).unwrap();
@@ -103,10 +103,10 @@ fn only_two_are_under_way_unless_their_operators_are_gone() {
 }
 
 #[test]
-fn an_agent_that_does_not_know_the_question_is_given_up_but_not_one_that_is_busy() {
+fn an_unresponsive_agent_fails_unless_it_is_busy() {
     let (pushes, hosts) = (Pushes::default(), [host(1), host(2)]);
     pushes.begin(order("a", 1), at(0)).unwrap();
-    pushes.answered(&hosts[0], "a", PushState::Loading, "", at(1));
+    pushes.record_state(&hosts[0], "a", PushState::Loading, "", at(1));
     pushes.begin(order("b", 2), at(1)).unwrap();
     assert_eq!(pushes.due(&hosts, at(120)).len(), 3);
     assert_eq!(states(&pushes, "b"), [PushState::Asked, PushState::Asked]);
@@ -115,12 +115,12 @@ fn an_agent_that_does_not_know_the_question_is_given_up_but_not_one_that_is_busy
 }
 
 #[test]
-fn hosts_that_went_away_while_they_fetched_give_their_turns_back() {
+fn disconnected_hosts_release_their_download_slots() {
     let (pushes, hosts): (Pushes, Vec<HostId>) = (Pushes::default(), (1..=5).map(host).collect());
     pushes.begin(order("a", 5), at(0)).unwrap();
-    hosts.iter().for_each(|host| pushes.answered(host, "a", PushState::Wanted, "", at(1)));
+    hosts.iter().for_each(|host| pushes.record_state(host, "a", PushState::Wanted, "", at(1)));
     pushes.arrived("a", true);
-    assert_eq!(pushes.due(&hosts, at(2)).len(), AT_ONCE);
+    assert_eq!(pushes.due(&hosts, at(2)).len(), DOWNLOADS_MAX);
     let left = &hosts[4..];
     assert!(pushes.due(left, at(60)).is_empty(), "they may be back soon");
     assert!(pushes.due(left, at(122)).is_empty());
@@ -132,7 +132,7 @@ fn hosts_that_went_away_while_they_fetched_give_their_turns_back() {
 fn a_leader_that_leads_again_waits_for_its_agents() {
     let (pushes, hosts) = (Pushes::default(), [host(1)]);
     pushes.begin(order("a", 1), at(0)).unwrap();
-    pushes.answered(&hosts[0], "a", PushState::Wanted, "", at(1));
+    pushes.record_state(&hosts[0], "a", PushState::Wanted, "", at(1));
     pushes.arrived("a", true);
     assert_eq!(pushes.due(&hosts, at(2)).len(), 1);
     pushes.leads(at(500));
@@ -144,8 +144,8 @@ fn a_leader_that_leads_again_waits_for_its_agents() {
 fn a_host_that_went_away_before_its_turn_does_not_hold_the_push_open() {
     let (pushes, hosts) = (Pushes::default(), [host(1), host(2)]);
     pushes.begin(order("a", 2), at(0)).unwrap();
-    pushes.answered(&hosts[0], "a", PushState::Had, "", at(1));
-    pushes.answered(&hosts[1], "a", PushState::Wanted, "", at(1));
+    pushes.record_state(&hosts[0], "a", PushState::Had, "", at(1));
+    pushes.record_state(&hosts[1], "a", PushState::Wanted, "", at(1));
     assert!(pushes.due(&hosts, at(300)).is_empty());
     assert!(pushes.due(&hosts[..1], at(500)).is_empty());
     assert_eq!(states(&pushes, "a")[1], PushState::Wanted, "it may be back before all is here");
@@ -161,10 +161,10 @@ fn a_host_that_went_away_before_its_turn_does_not_hold_the_push_open() {
 fn a_host_that_was_busy_for_long_has_time_to_answer_afterwards() {
     let (pushes, hosts) = (Pushes::default(), [host(1)]);
     pushes.begin(order("a", 1), at(0)).expect("nothing else is pushed");
-    pushes.answered(&hosts[0], "a", PushState::Loading, "", at(1));
+    pushes.record_state(&hosts[0], "a", PushState::Loading, "", at(1));
     pushes.begin(order("b", 1), at(1)).expect("two may be under way");
     assert_eq!(pushes.due(&hosts, at(130)).len(), 2);
-    pushes.answered(&hosts[0], "a", PushState::Loaded, "", at(131));
+    pushes.record_state(&hosts[0], "a", PushState::Loaded, "", at(131));
     assert!(pushes.due(&hosts, at(131)).is_empty());
     assert_eq!(states(&pushes, "b"), [PushState::Asked]);
     assert!(pushes.due(&hosts, at(250)).is_empty());
@@ -183,7 +183,7 @@ fn a_host_that_has_not_answered_yet_may_be_away_for_a_moment() {
 }
 
 #[test]
-fn what_arrived_of_an_archive_is_kept_for_the_next_push_when_the_time_is_up() {
+fn a_partial_archive_survives_a_timeout() {
     let pushes = Pushes::default();
     pushes.begin(order("a", 1), at(0)).expect("nothing else is pushed");
     assert_eq!(pushes.expected("a", at(1799)), Some(1000), "its operator still sends");
@@ -196,7 +196,7 @@ fn a_host_whose_load_was_interrupted_downloads_the_archive_again() {
     let (pushes, hosts) = (Pushes::default(), [host(1)]);
     pushes.begin(order("a", 1), at(0)).unwrap();
     pushes.arrived("a", true);
-    pushes.answered(&hosts[0], "a", PushState::Loading, "", at(1));
+    pushes.record_state(&hosts[0], "a", PushState::Loading, "", at(1));
     assert_eq!(pushes.due(&hosts, at(61)).len(), 1);
     assert!(!pushes.may_fetch(&hosts[0], "a", 0, at(61)), "it waits for a turn");
     assert_eq!(pushes.due(&hosts, at(62)).len(), 1);
@@ -226,7 +226,7 @@ fn a_restricted_caller_cannot_join_or_block_other_pushes() {
 }
 
 #[test]
-fn an_interrupted_upload_holds_up_nothing() {
+fn an_interrupted_upload_blocks_nothing() {
     let pushes = Pushes::default();
     for sha256 in ["a", "b"] {
         pushes.begin(Order { ids: vec![sha256.to_owned()], ..order(sha256, 1) }, at(0)).unwrap();

@@ -21,7 +21,7 @@ use super::{Leader, TICK};
 /// Consecutive busy rounds before a forced pause, so that a reconciler that never converges cannot monopolize the CPU.
 const ROUNDS_MAX: u32 = 200;
 /// The minimum delay after an idle round. It batches consecutive entries, and leaves the CPU to their proposers.
-const BREATH: Duration = Duration::from_millis(2);
+const IDLE_DELAY: Duration = Duration::from_millis(2);
 /// An agent's report can change a plan while it is being published.
 const PUBLISH_ATTEMPTS: u32 = 3;
 /// The tick while the platform is at rest, in milliseconds.
@@ -47,10 +47,10 @@ impl Leader {
                 rounds = 0;
             }
             if !busy {
-                let rested = Instant::now() + BREATH;
+                let earliest = Instant::now() + IDLE_DELAY;
                 let tick = tick(&self.parts.replica.state(), self.now());
                 tokio::select! {
-                    Ok(()) = applied.changed() => tokio::time::sleep_until(rested).await,
+                    Ok(()) = applied.changed() => tokio::time::sleep_until(earliest).await,
                     () = tokio::time::sleep(tick) => {}
                 }
             }
@@ -60,7 +60,7 @@ impl Leader {
     /// Runs one round and returns whether a command took effect. `settled` is the index at which the last round was idle:
     /// until it changes, only the passage of time can create work.
     async fn step(&self, settled: &mut Option<LogIndex>, began: (Timestamp, Duration)) -> bool {
-        let state = self.doubted(self.parts.replica.state(), began);
+        let state = self.adjusted(self.parts.replica.state(), began);
         let again = *settled == Some(state.index);
         let commands =
             if again { reconcile::run_again(&state, self.now()) } else { reconcile::run(&state, self.now()) };
@@ -107,16 +107,16 @@ impl Leader {
     /// has had time to reconnect. After that it counts as down for as long as this node has observed, because this clock may
     /// be ahead of the previous leader's. For the same reason, members' timers restart and operations' deadlines are
     /// extended.
-    fn doubted(&self, state: Arc<State>, began: (Timestamp, Duration)) -> Arc<State> {
+    fn adjusted(&self, state: Arc<State>, began: (Timestamp, Duration)) -> Arc<State> {
         let (at, since) = began;
-        let state = self.parts.heard.with_suspects(&state, &self.parts.clock).map_or(state, Arc::new);
+        let state = self.parts.liveness.with_suspects(&state, &self.parts.clock).map_or(state, Arc::new);
         let state = reconcile::since_led(&state, at).map_or(state, Arc::new);
         let detection = state.spec().map(|spec| spec.detection).unwrap_or_default();
-        let patience = Duration::from_millis(2 * detection.down_after().0);
+        let grace = Duration::from_millis(2 * detection.down_after().0);
         let led = self.parts.clock.monotonic().saturating_sub(since);
-        let doubted =
-            if led < patience { down_since(&state, at) } else { self.parts.time.corrected(&state, began) };
-        let state = doubted.map_or(state, Arc::new);
+        let adjusted =
+            if led < grace { down_since(&state, at) } else { self.parts.time.corrected(&state, began) };
+        let state = adjusted.map_or(state, Arc::new);
         let known = led >= Duration::from_millis(GETS_TO_KNOW.0);
         if known { state } else { seen_since(&state, at).map_or(state, Arc::new) }
     }

@@ -66,7 +66,7 @@ impl Tables {
     /// The address of another machine with this host's key, if that machine keeps the session.
     fn kept_by(&mut self, host: &HostId, run: &AgentRun, now: Duration) -> Option<IpAddr> {
         let (session, clones) = (self.by_host.get(host)?, self.clones.get_mut(host)?);
-        clones.turn_away(run, &session.run, session.beat, now).then_some(session.run.address)
+        clones.should_reject(run, &session.run, session.beat, now).then_some(session.run.address)
     }
 
     /// The agent's last report, plus the conditions that only the leader knows: a cloned key, or a withheld plan.
@@ -450,7 +450,7 @@ mod tests {
     }
 
     fn run(boot: &str) -> AgentRun {
-        AgentRun { boot: BootId(boot.to_owned()), address: ADDRESS, at_home: true }
+        AgentRun { boot: BootId(boot.to_owned()), address: ADDRESS, at_registered_address: true }
     }
 
     /// Starts a session, sends one heartbeat at `second`, and returns the session's number.
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_was_replaced_ends_with_its_next_report_also_if_it_never_beats() {
+    fn a_replaced_session_ends_at_its_next_report() {
         let sessions = Sessions::default();
         sessions.open();
         let report = Report {
@@ -514,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_machines_with_one_key_the_first_keeps_the_session_while_it_beats() {
+    fn the_first_of_two_clones_keeps_the_session_while_it_sends_heartbeats() {
         let sessions = Sessions::default();
         sessions.open();
         speak(&sessions, "first", 1).unwrap();
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn the_late_hello_of_an_agent_that_has_ended_makes_no_clone_of_the_next_one() {
+    fn a_late_hello_from_an_exited_agent_is_not_a_clone() {
         let sessions = Sessions::default();
         sessions.open();
         speak(&sessions, "before", 1).unwrap();
@@ -538,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn output_ends_with_the_session_that_it_came_by_also_if_a_newer_one_took_its_place() {
+    fn log_streams_end_when_their_session_is_replaced() {
         let sessions = Sessions::default();
         sessions.open();
         let (first, _agent) = sessions.begin(&host(), run("a"), Duration::ZERO).unwrap();
@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_may_fall_behind_by_so_many_bytes_and_is_dropped_then() {
+    fn a_log_reader_is_dropped_when_it_exceeds_the_buffer() {
         let sessions = Sessions::default();
         sessions.open();
         let (_, _agent) = sessions.begin(&host(), run("a"), Duration::ZERO).unwrap();

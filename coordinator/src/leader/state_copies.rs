@@ -15,28 +15,30 @@ use muster_proto::agents::to_agent;
 use super::Leader;
 
 /// A rebuild can miss the changes of the last interval.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The largest copy that is sent, in bytes. It must fit in one session message.
 const SIZE_MAX: usize = 3 << 20;
 
 /// The newest recovery copy, and the hosts that have it.
 #[derive(Default)]
-struct Newest {
-    looked: Option<LogIndex>,
+struct LatestCopy {
+    checked_at: Option<LogIndex>,
     /// Present once there is a platform.
     message: Option<pb::Keepsake>,
     /// The session number and log index of the copy last sent to each host.
-    given: BTreeMap<HostId, (u64, u64)>,
+    sent: BTreeMap<HostId, (u64, u64)>,
 }
 
-impl Newest {
-    fn look(&mut self, state: &State) {
-        if self.looked == Some(state.index) {
+impl LatestCopy {
+    fn refresh(&mut self, state: &State) {
+        if self.checked_at == Some(state.index) {
             return;
         }
-        self.looked = Some(state.index);
+        self.checked_at = Some(state.index);
         let incarnation = state.platform.as_ref().map_or(0, |platform| platform.incarnation);
-        let Some(body) = StateCopy::of(state).map(|keepsake| Bytes::from(keepsake.encode())) else { return };
+        let Some(body) = StateCopy::of(state).map(|state_copy| Bytes::from(state_copy.encode())) else {
+            return;
+        };
         if self.message.as_ref().is_some_and(|known| known.body == body) {
             return;
         }
@@ -53,16 +55,16 @@ impl Newest {
 }
 
 impl Leader {
-    pub(super) async fn give_keepsakes(&self) {
-        let mut newest = Newest::default();
+    pub(super) async fn distribute_state_copies(&self) {
+        let mut newest = LatestCopy::default();
         loop {
-            newest.look(&self.parts.replica.state());
-            self.give(&mut newest);
-            tokio::time::sleep(LOOK).await;
+            newest.refresh(&self.parts.replica.state());
+            self.send_state_copy(&mut newest);
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn give(&self, newest: &mut Newest) {
+    fn send_state_copy(&self, newest: &mut LatestCopy) {
         let Some(message) = &newest.message else { return };
         let state = self.parts.replica.state();
         for (host, session) in self.parts.sessions.views() {
@@ -71,10 +73,10 @@ impl Leader {
                 continue;
             }
             let now = (session.number, message.index);
-            if newest.given.get(&host) != Some(&now)
+            if newest.sent.get(&host) != Some(&now)
                 && self.parts.sessions.send(&host, to_agent::Message::Keepsake(message.clone()))
             {
-                newest.given.insert(host, now);
+                newest.sent.insert(host, now);
             }
         }
     }

@@ -25,7 +25,7 @@ const FIRST_OPERATOR: &str = "first-operator.pem";
 
 /// A member of the Raft group, as recorded in the node file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Known {
+pub struct KnownCoordinator {
     /// Its Raft node ID.
     pub node: u64,
     /// Its advertised address.
@@ -49,7 +49,7 @@ pub struct NodeFile {
     /// The Raft timeout preset: `lan`, `vps` or `wan`.
     pub timings: String,
     /// The last known members of the group, whose keys are pinned.
-    pub known: Vec<Known>,
+    pub known: Vec<KnownCoordinator>,
     /// Set once a log exists. From then on, the coordinator refuses to start with an empty one.
     pub has_log: bool,
     /// Starts at 1, and increases with each recovery of the control plane.
@@ -321,14 +321,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_that_is_left_of_another_platform_is_not_taken_for_this_ones() {
+    fn a_leftover_seal_key_of_another_platform_is_refused() {
         let root = std::env::temp_dir().join(format!("muster-home-{}", std::process::id()));
-        let (home, seal) = (DataDir::new(&root), SealKey::generate().unwrap());
+        let (data_dir, seal) = (DataDir::new(&root), SealKey::generate().unwrap());
         create_private_dir(&root).unwrap();
-        home.store_keys("certificate", "ca", &seal).unwrap();
-        home.store_keys("certificate", "ca", &seal).expect("an interrupted `join` can be said again");
-        home.store_certificate_again().unwrap();
-        let refused = home.store_keys("certificate", "ca", &SealKey::generate().unwrap()).unwrap_err();
+        data_dir.store_keys("certificate", "ca", &seal).unwrap();
+        data_dir.store_keys("certificate", "ca", &seal).expect("an interrupted `join` can be said again");
+        data_dir.store_certificate_again().unwrap();
+        let refused = data_dir.store_keys("certificate", "ca", &SealKey::generate().unwrap()).unwrap_err();
         assert!(refused.to_string().contains("seal.key is left over from another platform"), "{refused}");
         std::fs::remove_dir_all(root).unwrap();
     }

@@ -21,7 +21,7 @@ use muster_runtime::secret::Secret;
 use muster_runtime::tls::join_config;
 use muster_runtime::token::{JoinToken, TokenKind};
 
-use crate::lifecycle::data_dir::{DataDir, Known, NodeFile};
+use crate::lifecycle::data_dir::{DataDir, KnownCoordinator, NodeFile};
 
 /// Options of [`init`].
 #[derive(Debug)]
@@ -49,48 +49,56 @@ fn platform_id() -> Result<String> {
 ///
 /// # Errors
 /// The directory is in use, or a file cannot be written.
-pub fn init(home: &DataDir, wish: &Init) -> Result<()> {
-    home.ensure_fresh()?;
+pub fn init(data_dir: &DataDir, options: &Init) -> Result<()> {
+    data_dir.ensure_fresh()?;
     let now_ms = SystemClock::shared().now_ms();
-    let ca = Ca::create(&wish.platform, now_ms)?;
+    let ca = Ca::create(&options.platform, now_ms)?;
     // An interrupted `init` may have left a seal key.
-    let seal = if home.path("seal.key").exists() { home.seal_key()? } else { SealKey::generate()? };
-    let key = home.key()?;
+    let seal = if data_dir.path("seal.key").exists() { data_dir.seal_key()? } else { SealKey::generate()? };
+    let key = data_dir.key()?;
     let id = Name::new("1")?;
-    let who =
-        Identity { platform: wish.platform.clone(), role: Role::Coordinator, id, name: wish.name.clone() };
-    let certificate = ca.issue(&key.csr(&wish.name)?, &who, certificate_life(), now_ms)?;
+    let who = Identity {
+        platform: options.platform.clone(),
+        role: Role::Coordinator,
+        id,
+        name: options.name.clone(),
+    };
+    let certificate = ca.issue(&key.csr(&options.name)?, &who, certificate_life(), now_ms)?;
     let node = NodeFile {
         node: 1,
-        name: wish.name.clone(),
+        name: options.name.clone(),
         platform_id: platform_id()?,
-        platform: wish.platform.clone(),
-        advertise: wish.advertise,
-        timings: wish.timings.clone(),
-        known: vec![known(1, wish.advertise, &key)],
+        platform: options.platform.clone(),
+        advertise: options.advertise,
+        timings: options.timings.clone(),
+        known: vec![known(1, options.advertise, &key)],
         has_log: false,
         incarnation: 1,
     };
-    let operator = first_operator(&ca, wish, &key, now_ms)?;
-    operator.store(&wish.context)?;
-    ca.store(&home.bootstrap())?;
-    home.store_first_operator(&operator.certificate_pem)?;
-    home.store(&node, &certificate.pem, ca.pem(), &seal)
+    let operator = first_operator(&ca, options, &key, now_ms)?;
+    operator.store(&options.context)?;
+    ca.store(&data_dir.bootstrap())?;
+    data_dir.store_first_operator(&operator.certificate_pem)?;
+    data_dir.store(&node, &certificate.pem, ca.pem(), &seal)
 }
 
-pub(crate) fn known(node: u64, endpoint: SocketAddr, key: &NodeKey) -> Known {
-    Known { node, endpoint: endpoint.to_string(), key_digest: key.digest().to_string() }
+pub(crate) fn known(node: u64, endpoint: SocketAddr, key: &NodeKey) -> KnownCoordinator {
+    KnownCoordinator { node, endpoint: endpoint.to_string(), key_digest: key.digest().to_string() }
 }
 
-pub(crate) fn first_operator(ca: &Ca, wish: &Init, coordinator: &NodeKey, now_ms: u64) -> Result<Context> {
+pub(crate) fn first_operator(ca: &Ca, options: &Init, coordinator: &NodeKey, now_ms: u64) -> Result<Context> {
     let key = NodeKey::generate()?;
     let name = Name::new("first-admin")?;
-    let who =
-        Identity { platform: wish.platform.clone(), role: Role::Admin, id: name.clone(), name: name.clone() };
+    let who = Identity {
+        platform: options.platform.clone(),
+        role: Role::Admin,
+        id: name.clone(),
+        name: name.clone(),
+    };
     let issued = ca.issue(&key.csr(&name)?, &who, certificate_life(), now_ms)?;
     Ok(Context {
-        platform: wish.platform.clone(),
-        endpoints: vec![wish.advertise.to_string()],
+        platform: options.platform.clone(),
+        endpoints: vec![options.advertise.to_string()],
         pins: vec![coordinator.digest()],
         ca_pem: ca.pem().to_owned(),
         certificate_pem: issued.pem,
@@ -100,7 +108,7 @@ pub(crate) fn first_operator(ca: &Ca, wish: &Init, coordinator: &NodeKey, now_ms
 
 /// Instructions for moving a context file from this host to a workstation.
 #[must_use]
-pub fn bring(context: &Path) -> String {
+pub fn import_instructions(context: &Path) -> String {
     let name = context.file_name().map_or(context, Path::new);
     format!(
         "copy {} to your workstation (it contains a private key: delete it here afterwards) and run \
@@ -113,8 +121,8 @@ pub fn bring(context: &Path) -> String {
 /// The lifetime of certificates: 30 days. Renewal tests override it with `MUSTER_CERTIFICATE_LIFE_S`.
 #[must_use]
 pub fn certificate_life() -> Duration {
-    let told = std::env::var("MUSTER_CERTIFICATE_LIFE_S").ok().and_then(|text| text.parse().ok());
-    told.map_or(LEAF_LIFE, Duration::from_secs)
+    let value = std::env::var("MUSTER_CERTIFICATE_LIFE_S").ok().and_then(|text| text.parse().ok());
+    value.map_or(LEAF_LIFE, Duration::from_secs)
 }
 
 /// Options of [`join`].
@@ -135,45 +143,49 @@ pub struct Join {
 ///
 /// # Errors
 /// The directory is in use, the token is rejected, or no leader responds.
-pub async fn join(home: &DataDir, wish: &Join) -> Result<()> {
-    home.ensure_fresh()?;
-    let token: JoinToken = wish.token.parse()?;
+pub async fn join(data_dir: &DataDir, options: &Join) -> Result<()> {
+    data_dir.ensure_fresh()?;
+    let token: JoinToken = options.token.parse()?;
     let token = token.expect(TokenKind::Coordinator)?;
-    let key = home.key()?;
-    let endpoints = Endpoints::new(wish.coordinators.iter().cloned());
+    let key = data_dir.key()?;
+    let endpoints = Endpoints::new(options.coordinators.iter().cloned());
     let tls = join_config(token.ca().clone(), SystemClock::shared())?;
-    let csr = key.csr(&wish.name)?;
+    let csr = key.csr(&options.name)?;
     let request = pb::JoinRequest {
         token: token.reveal().expose().clone(),
         csr_pem: csr,
-        name: wish.name.to_string(),
-        advertise: wish.advertise.to_string(),
+        name: options.name.to_string(),
+        advertise: options.advertise.to_string(),
         ..pb::JoinRequest::default()
     };
-    let reply = ask(&endpoints, tls, request).await?;
+    let reply = send_join(&endpoints, tls, request).await?;
     // Bootstrap files left by an interrupted `init` would make the first run create a separate platform.
-    home.end_bootstrap()?;
+    data_dir.end_bootstrap()?;
     let seal: [u8; 32] =
         reply.seal_key.as_ref().try_into().context("the coordinator sent no encryption key for secrets")?;
     let known = reply.coordinators.iter();
     let node = NodeFile {
         node: reply.id.parse().context("the coordinator sent no valid node number")?,
-        name: wish.name.clone(),
+        name: options.name.clone(),
         platform_id: reply.platform_id,
         platform: Name::new(reply.platform_name)?,
-        advertise: wish.advertise,
-        timings: wish.timings.clone(),
+        advertise: options.advertise,
+        timings: options.timings.clone(),
         known: known
-            .map(|c| Known { node: c.node, endpoint: c.address.clone(), key_digest: c.key_digest.clone() })
+            .map(|c| KnownCoordinator {
+                node: c.node,
+                endpoint: c.address.clone(),
+                key_digest: c.key_digest.clone(),
+            })
             .collect(),
         has_log: false,
         incarnation: reply.incarnation.max(1),
     };
-    home.store(&node, &reply.certificate_pem, &reply.ca_pem, &SealKey::from_secret(Secret::new(seal)))
+    data_dir.store(&node, &reply.certificate_pem, &reply.ca_pem, &SealKey::from_secret(Secret::new(seal)))
 }
 
 /// Sends the join request, following redirects to the leader: only the leader can change the membership.
-async fn ask(
+async fn send_join(
     endpoints: &Arc<Endpoints>,
     tls: Arc<rustls::ClientConfig>,
     request: pb::JoinRequest,
@@ -204,9 +216,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_context_is_imported_under_the_name_that_it_has_where_it_was_brought_to() {
-        let told = bring(Path::new("/var/lib/muster/coordinator/admin.context.json"));
-        assert!(told.starts_with("copy /var/lib/muster/coordinator/admin.context.json "), "{told}");
-        assert!(told.ends_with("\n  muster context import admin.context.json"), "{told}");
+    fn the_import_command_uses_only_the_file_name() {
+        let value = import_instructions(Path::new("/var/lib/muster/coordinator/admin.context.json"));
+        assert!(value.starts_with("copy /var/lib/muster/coordinator/admin.context.json "), "{value}");
+        assert!(value.ends_with("\n  muster context import admin.context.json"), "{value}");
     }
 }

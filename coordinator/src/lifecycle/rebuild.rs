@@ -27,8 +27,8 @@ use muster_runtime::seal::SealKey;
 use muster_runtime::secret::Secret;
 
 use crate::lifecycle::data_dir::{DataDir, NodeFile};
-use crate::lifecycle::init::{Init, bring, certificate_life, first_operator, known};
-use crate::lifecycle::recovery::{Found, begin, joins};
+use crate::lifecycle::init::{Init, certificate_life, first_operator, import_instructions, known};
+use crate::lifecycle::recovery::{RecoveredState, rejoin_commands, start_incarnation};
 use crate::pki::authority::{CA_KEY, FORMER_CA, bound_to, record};
 
 /// The first node ID and term. Both can restart at 1, because the new group accepts no message from the old one.
@@ -56,47 +56,52 @@ pub struct Rebuild {
 ///
 /// # Errors
 /// The directory is in use; a bundle is damaged, missing or from another platform; or a file cannot be written.
-pub fn rebuild(home: &DataDir, wish: &Rebuild) -> Result<Vec<String>> {
-    home.ensure_fresh()?;
-    let bundles = read_all(&wish.from)?;
-    let (kept, mut lines) = newest(&bundles)?;
-    let keepsake =
+pub fn rebuild(data_dir: &DataDir, options: &Rebuild) -> Result<Vec<String>> {
+    data_dir.ensure_fresh()?;
+    let bundles = read_all(&options.from)?;
+    let (kept, mut lines) = newest_copy(&bundles)?;
+    let state_copy =
         StateCopy::decode(kept.body.as_bytes()).context("reading the agents' recovery copy of the state")?;
-    let lost = missing(&keepsake.state, &bundles, &wish.without)?;
+    let lost = lost_hosts(&state_copy.state, &bundles, &options.without)?;
     let plans = bundles.iter().filter_map(|one| Some((one.host.clone(), one.plan.clone()?)));
-    let rebuilt = keepsake.rebuild(&plans.collect());
+    let rebuilt = state_copy.rebuild(&plans.collect());
     let (mut state, notes) = (rebuilt.state, rebuilt.notes);
     lines.extend(notes);
     let platform =
         state.platform.clone().context("the agents' recovery copy of the state contains no platform")?;
-    let seal = if home.path("seal.key").exists() { home.seal_key()? } else { SealKey::generate()? };
+    let seal = if data_dir.path("seal.key").exists() { data_dir.seal_key()? } else { SealKey::generate()? };
     let at_ms = SystemClock::shared().now_ms();
     lines.extend(reseal(&mut state, &bundles, &seal, Timestamp(at_ms))?);
     let incarnation = bundles.iter().map(incarnation_of).max().unwrap_or(1);
-    let wish_of_init = Init {
+    let init_options = Init {
         platform: platform.name.clone(),
-        name: wish.name.clone(),
-        advertise: wish.advertise,
-        timings: wish.timings.clone(),
-        context: wish.context.clone(),
+        name: options.name.clone(),
+        advertise: options.advertise,
+        timings: options.timings.clone(),
+        context: options.context.clone(),
     };
-    let node = found_identity(home, &wish_of_init, &platform.id, &mut state, &seal, (kept.index, at_ms))?;
+    let node =
+        create_identity(data_dir, &init_options, &platform.id, &mut state, &seal, (kept.index, at_ms))?;
     for host in state.hosts.values_mut() {
         host.since = Timestamp(at_ms);
     }
     let how = format!("rebuilt from {} agents, as of index {}", bundles.len(), kept.index);
     let from = Position { term: TERM, index: kept.index };
     let counts = counts(&state);
-    let joins = joins(&state, &lost, wish.advertise);
-    let begun =
-        begin(home, NodeFile { incarnation, ..node }, Found { state, at_ms, term: TERM, from, how }, &lost)?;
+    let joins = rejoin_commands(&state, &lost, options.advertise);
+    let started = start_incarnation(
+        data_dir,
+        NodeFile { incarnation, ..node },
+        RecoveredState { state, at_ms, term: TERM, from, how },
+        &lost,
+    )?;
     lines.push(format!(
         "incarnation {} of platform {} starts with a single coordinator, {} at {}: {counts}",
-        begun.incarnation, platform.name, wish.name, wish.advertise
+        started.incarnation, platform.name, options.name, options.advertise
     ));
     lines.push(format!(
         "next, on this host:\n  systemctl enable --now muster-coordinator\nthen {}",
-        bring(&wish.context)
+        import_instructions(&options.context)
     ));
     lines.push(
         "then rejoin each host with its own token (`muster token host`); its members keep running:"
@@ -151,7 +156,7 @@ fn incarnation_of(bundle: &HostBundle) -> u64 {
 }
 
 /// The newest recovery copy, and a table of all bundles for the operator. `bundles` must be sorted newest first.
-fn newest(bundles: &[HostBundle]) -> Result<(&Kept, Vec<String>)> {
+fn newest_copy(bundles: &[HostBundle]) -> Result<(&Kept, Vec<String>)> {
     let kept = bundles.iter().find_map(|bundle| bundle.kept.as_ref());
     let Some(kept) = kept else {
         bail!(
@@ -189,7 +194,7 @@ fn newest(bundles: &[HostBundle]) -> Result<(&Kept, Vec<String>)> {
 }
 
 /// Resolves the hosts named by `--without`, and checks that every other host has a bundle.
-fn missing(state: &State, bundles: &[HostBundle], without: &[Name]) -> Result<BTreeSet<HostId>> {
+fn lost_hosts(state: &State, bundles: &[HostBundle], without: &[Name]) -> Result<BTreeSet<HostId>> {
     let mut lost = BTreeSet::new();
     for name in without {
         let (id, _) = state.host_named(name).with_context(|| format!("there is no host {name}"))?;
@@ -278,43 +283,47 @@ fn former_cas(bundles: &[HostBundle]) -> Result<String> {
 }
 
 /// Creates a CA, the coordinator's certificate and the first administrator, as `init` does, and records them in the state.
-fn found_identity(
-    home: &DataDir,
-    wish: &Init,
+fn create_identity(
+    data_dir: &DataDir,
+    options: &Init,
     platform_id: &str,
     state: &mut State,
     seal: &SealKey,
     (index, now_ms): (u64, u64),
 ) -> Result<NodeFile> {
-    let ca = Ca::create(&wish.platform, now_ms)?;
-    let key = home.key()?;
+    let ca = Ca::create(&options.platform, now_ms)?;
+    let key = data_dir.key()?;
     let id = Name::new(NODE.to_string())?;
-    let who =
-        Identity { platform: wish.platform.clone(), role: Role::Coordinator, id, name: wish.name.clone() };
-    let certificate = ca.issue(&key.csr(&wish.name)?, &who, certificate_life(), now_ms)?;
-    let operator = first_operator(&ca, wish, &key, now_ms)?;
-    operator.store(&wish.context)?;
+    let who = Identity {
+        platform: options.platform.clone(),
+        role: Role::Coordinator,
+        id,
+        name: options.name.clone(),
+    };
+    let certificate = ca.issue(&key.csr(&options.name)?, &who, certificate_life(), now_ms)?;
+    let operator = first_operator(&ca, options, &key, now_ms)?;
+    operator.store(&options.context)?;
     let sealed = STANDARD.encode(seal.seal(ca.key_pem().expose().as_bytes(), bound_to(CA_KEY))?);
     state.secrets.insert(CA_KEY.to_owned(), secret_row(sealed, Timestamp(now_ms)));
     let meta = LogMeta { index: LogIndex(index), at: Timestamp(now_ms) };
-    let naming = CommandKind::NameCoordinator { node: NODE, name: wish.name.clone() };
+    let naming = CommandKind::NameCoordinator { node: NODE, name: options.name.clone() };
     let operator = PeerCertificate::from_pem(&operator.certificate_pem)?;
     for what in [record(&certificate.certificate), record(&operator), naming] {
         apply(state, &Command::internal(what), meta)?;
     }
     let node = NodeFile {
         node: NODE,
-        name: wish.name.clone(),
+        name: options.name.clone(),
         platform_id: platform_id.to_owned(),
-        platform: wish.platform.clone(),
-        advertise: wish.advertise,
-        timings: wish.timings.clone(),
-        known: vec![known(NODE, wish.advertise, &key)],
+        platform: options.platform.clone(),
+        advertise: options.advertise,
+        timings: options.timings.clone(),
+        known: vec![known(NODE, options.advertise, &key)],
         has_log: true,
         incarnation: 1,
     };
     // The node file is written later, with the log, so that a rebuild that is interrupted here can be repeated.
-    home.store_keys(&certificate.pem, ca.pem(), seal)?;
+    data_dir.store_keys(&certificate.pem, ca.pem(), seal)?;
     Ok(node)
 }
 
@@ -328,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn from_the_rebuild_on_the_ca_that_was_lost_has_a_certificates_life_left() {
+    fn trust_in_the_lost_ca_is_timed_from_the_rebuild() {
         let (mut state, seal) = (State::default(), SealKey::generate().unwrap());
         reseal(&mut state, &[], &seal, Timestamp(7)).unwrap();
         assert_eq!(state.secrets[FORMER_CA].changed, Timestamp(7));

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use muster_consensus::{Beginning, Disk, Node, OsDisk, Position, Stopped, found};
+use muster_consensus::{Disk, NewGroup, Node, OsDisk, Position, Stopped, create_group};
 use muster_core::apply::apply;
 use muster_core::recovery::incarnation;
 use muster_core::state::command::{Command, LogMeta};
@@ -19,15 +19,15 @@ use muster_model::time::Timestamp;
 use muster_runtime::clock::SystemClock;
 use muster_runtime::snapshot_file::{self, STATE_MAX};
 
-use crate::cluster::membership::{Answered, hello};
+use crate::cluster::membership::{HelloOutcome, hello};
 use crate::cluster::replica::Replica;
-use crate::lifecycle::data_dir::{DataDir, Known, NodeFile, group_name};
-use crate::pki::authority::{catch_up, record, signs};
+use crate::lifecycle::data_dir::{DataDir, KnownCoordinator, NodeFile, group_name};
+use crate::pki::authority::{is_issuer, issue_offline, record};
 
 /// The gap left after the last known log index, so that new entries do not reuse indexes that only lost coordinators had.
 const ENTRIES_SKIPPED: u64 = 1_000;
 /// The directory in which the new log is written before it replaces the old one.
-const NEW: &str = "log.new";
+const NEW_LOG_DIR: &str = "log.new";
 
 /// Options of [`recover`].
 #[derive(Debug)]
@@ -56,17 +56,17 @@ pub struct Restore {
 /// # Errors
 /// The coordinator is running or was removed, a quorum still responds, another survivor has a newer log, or the survivors'
 /// logs were not compared.
-pub async fn recover(home: &DataDir, wish: &Recover) -> Result<Vec<String>> {
-    let _lock = home.lock()?;
-    let mut node = ready(home)?;
-    if finish_interrupted(home)? {
+pub async fn recover(data_dir: &DataDir, options: &Recover) -> Result<Vec<String>> {
+    let _lock = data_dir.lock()?;
+    let mut node = load_node(data_dir)?;
+    if finish_interrupted(data_dir)? {
         return Ok(vec!["completed an interrupted recovery".to_owned()]);
     }
-    let disk = open(&home.path("log"))?;
+    let disk = open(&data_dir.path("log"))?;
     let own = Stopped::open(&disk)?;
-    let mut lines = vec![line(&home.path("log"), &own)];
-    let (mut most, mut better) = (own.position(), None);
-    for dir in &wish.others {
+    let mut lines = vec![line(&data_dir.path("log"), &own)];
+    let (mut newest, mut newer_dir) = (own.position(), None);
+    for dir in &options.others {
         let dir = if dir.join("log").is_dir() { dir.join("log") } else { dir.clone() };
         let other = Stopped::open(&open(&dir)?)?;
         ensure!(
@@ -77,19 +77,19 @@ pub async fn recover(home: &DataDir, wish: &Recover) -> Result<Vec<String>> {
             own.platform()
         );
         lines.push(line(&dir, &other));
-        if other.position() > most {
-            (most, better) = (other.position(), Some(dir));
+        if other.position() > newest {
+            (newest, newer_dir) = (other.position(), Some(dir));
         }
     }
     let table = lines.join("\n");
-    if let Some(better) = better {
+    if let Some(newer_dir) = newer_dir {
         bail!(
             "{table}\n{} has a newer log than this coordinator: run `recover` there, then rejoin this one",
-            better.display()
+            newer_dir.display()
         );
     }
     let voters = own.voters();
-    if wish.others.is_empty() && !wish.compared && voters.len() > 1 {
+    if options.others.is_empty() && !options.compared && voters.len() > 1 {
         bail!(
             "{table}\nonly this one of {} voters was checked. If another one survived, compare their logs: \
              the higher term wins, then the higher index. `--others DIRECTORY` compares copies of their \
@@ -97,15 +97,16 @@ pub async fn recover(home: &DataDir, wish: &Recover) -> Result<Vec<String>> {
             voters.len()
         );
     }
-    refuse_living(home, &node, &voters).await?;
+    refuse_running_group(data_dir, &node, &voters).await?;
     let mut replica = Replica::default();
     let at_ms = own.replay(&mut replica)?;
     let state = State::clone(&replica.state());
-    let moved = move_to(&mut node, wish.advertise, &state);
-    let found = Found { state, at_ms, term: own.term(), from: own.position(), how: "recovered".to_owned() };
+    let moved = set_address(&mut node, options.advertise, &state);
+    let recovered =
+        RecoveredState { state, at_ms, term: own.term(), from: own.position(), how: "recovered".to_owned() };
     drop((own, disk));
-    let begun = begin(home, node, found, &BTreeSet::new())?;
-    lines.extend(told(home, &begun)?);
+    let started = start_incarnation(data_dir, node, recovered, &BTreeSet::new())?;
+    lines.extend(next_steps(data_dir, &started)?);
     lines.extend(moved);
     Ok(lines)
 }
@@ -115,21 +116,22 @@ pub async fn recover(home: &DataDir, wish: &Recover) -> Result<Vec<String>> {
 /// # Errors
 /// The coordinator is running or was removed, or a quorum still responds; or the snapshot is damaged, belongs to another
 /// platform, predates a CA rotation, or is older than the local log.
-pub async fn restore(home: &DataDir, wish: &Restore) -> Result<Vec<String>> {
-    let _lock = home.lock()?;
-    let mut node = ready(home)?;
-    if finish_interrupted(home)? {
+pub async fn restore(data_dir: &DataDir, options: &Restore) -> Result<Vec<String>> {
+    let _lock = data_dir.lock()?;
+    let mut node = load_node(data_dir)?;
+    if finish_interrupted(data_dir)? {
         return Ok(vec!["completed an interrupted recovery".to_owned()]);
     }
-    let size =
-        std::fs::metadata(&wish.from).with_context(|| format!("reading {}", wish.from.display()))?.len();
-    ensure!(size <= STATE_MAX + 4096, "{} is too large to be a snapshot", wish.from.display());
-    let file = std::fs::read(&wish.from).with_context(|| format!("reading {}", wish.from.display()))?;
-    let (head, body) = snapshot_file::decode(&file).with_context(|| format!("{}", wish.from.display()))?;
+    let size = std::fs::metadata(&options.from)
+        .with_context(|| format!("reading {}", options.from.display()))?
+        .len();
+    ensure!(size <= STATE_MAX + 4096, "{} is too large to be a snapshot", options.from.display());
+    let file = std::fs::read(&options.from).with_context(|| format!("reading {}", options.from.display()))?;
+    let (head, body) = snapshot_file::decode(&file).with_context(|| format!("{}", options.from.display()))?;
     ensure!(
         head.platform_id == node.platform_id,
         "{} belongs to platform {} ({}), but this coordinator belongs to {} ({})",
-        wish.from.display(),
+        options.from.display(),
         head.platform,
         head.platform_id,
         node.platform,
@@ -137,12 +139,12 @@ pub async fn restore(home: &DataDir, wish: &Restore) -> Result<Vec<String>> {
     );
     let mut from = Position { term: head.term, index: head.index };
     // Fallbacks for when there is no readable log.
-    let (mut term, mut voters) = (head.term, known(&node));
+    let (mut term, mut voters) = (head.term, known_members(&node));
     let mut lines =
-        vec![format!("{}  incarnation {}  index {}", wish.from.display(), head.incarnation, head.index)];
-    if let Some(own) = own_log(home, wish.older, &mut lines)? {
+        vec![format!("{}  incarnation {}  index {}", options.from.display(), head.incarnation, head.index)];
+    if let Some(own) = own_log(data_dir, options.older, &mut lines)? {
         let newer = (node.incarnation, own.position().index) > (head.incarnation, head.index);
-        if newer && !wish.older {
+        if newer && !options.older {
             bail!(
                 "{}\nthis coordinator's own log is newer than the snapshot, so `recover` loses less. To \
                  restore the snapshot anyway and discard all later changes, pass `--older`",
@@ -155,51 +157,56 @@ pub async fn restore(home: &DataDir, wish: &Restore) -> Result<Vec<String>> {
             index: from.index.max(own.position().index),
         };
     }
-    let mut state = decode_state(body).with_context(|| format!("{}", wish.from.display()))?;
-    follow_ca(home, &mut state).with_context(|| format!("{}", wish.from.display()))?;
-    refuse_living(home, &node, &voters).await?;
+    let mut state = decode_state(body).with_context(|| format!("{}", options.from.display()))?;
+    follow_ca(data_dir, &mut state).with_context(|| format!("{}", options.from.display()))?;
+    refuse_running_group(data_dir, &node, &voters).await?;
     node.incarnation = node.incarnation.max(head.incarnation);
-    let moved = move_to(&mut node, wish.advertise, &state);
+    let moved = set_address(&mut node, options.advertise, &state);
     let how = format!("restored from a snapshot of index {}", head.index);
     let at_ms = state.at.0;
-    let begun = begin(home, node, Found { state, at_ms, term, from, how }, &BTreeSet::new())?;
-    lines.extend(told(home, &begun)?);
+    let started = start_incarnation(
+        data_dir,
+        node,
+        RecoveredState { state, at_ms, term, from, how },
+        &BTreeSet::new(),
+    )?;
+    lines.extend(next_steps(data_dir, &started)?);
     lines.extend(moved);
     Ok(lines)
 }
 
 /// Reissues this coordinator's certificate if the snapshot has a newer CA, as when the directory was copied before a
-/// rotation. Must precede [`refuse_living`], because running peers accept only certificates of the new CA.
-fn follow_ca(home: &DataDir, state: &mut State) -> Result<()> {
-    let (seal, own) = (home.seal_key()?, home.ca_pem()?);
-    if signs(state, &seal, &own)? {
+/// rotation. Must precede [`refuse_running_group`], because running peers accept only certificates of the new CA.
+fn follow_ca(data_dir: &DataDir, state: &mut State) -> Result<()> {
+    let (seal, own) = (data_dir.seal_key()?, data_dir.ca_pem()?);
+    if is_issuer(state, &seal, &own)? {
         return Ok(());
     }
-    let who = home.credentials()?.certificate().identity.clone();
-    let csr = home.key()?.csr(&who.name)?;
-    let given = catch_up(state, &seal, &own, &csr, &who, SystemClock::shared().now_ms())?.context(
+    let who = data_dir.credentials()?.certificate().identity.clone();
+    let csr = data_dir.key()?.csr(&who.name)?;
+    let issued = issue_offline(state, &seal, &own, &csr, &who, SystemClock::shared().now_ms())?.context(
         "the snapshot predates a CA rotation (`muster ca rotate`): agents, operators and the other \
          coordinators no longer trust its CA. Use a newer snapshot, or `rebuild` from the hosts: \
          docs/troubleshooting/control-plane-recovery.md",
     )?;
-    home.store_certificate(&given.pem, &given.ca_pem)?;
+    data_dir.store_certificate(&issued.pem, &issued.ca_pem)?;
     let meta = LogMeta { index: state.index, at: state.at };
-    apply(state, &Command::internal(record(&given.certificate)), meta)?;
+    apply(state, &Command::internal(record(&issued.certificate)), meta)?;
     Ok(())
 }
 
 /// Sets the advertised address. If it changed, returns instructions for reconnecting operators and agents.
-fn move_to(node: &mut NodeFile, advertise: Option<SocketAddr>, state: &State) -> Vec<String> {
+fn set_address(node: &mut NodeFile, advertise: Option<SocketAddr>, state: &State) -> Vec<String> {
     let Some(at) = advertise.filter(|at| *at != node.advertise) else { return Vec::new() };
     node.advertise = at;
-    let told = "contexts and agents know only the previous addresses. Create a context for your workstation:\n  \
+    let instructions = "contexts and agents know only the previous addresses. Create a context for your workstation:\n  \
          muster-coordinator admin issue --name NAME --out FILE\nthen rejoin each host with its own token \
          (`muster token host`); its members keep running:";
-    std::iter::once(told.to_owned()).chain(joins(state, &BTreeSet::new(), at)).collect()
+    std::iter::once(instructions.to_owned()).chain(rejoin_commands(state, &BTreeSet::new(), at)).collect()
 }
 
 /// The command that rejoins each host, except the `lost` ones, to the coordinator at `at`.
-pub(crate) fn joins(state: &State, lost: &BTreeSet<HostId>, at: SocketAddr) -> Vec<String> {
+pub(crate) fn rejoin_commands(state: &State, lost: &BTreeSet<HostId>, at: SocketAddr) -> Vec<String> {
     let hosts = state.hosts.iter().filter(|(id, _)| !lost.contains(*id));
     let line = |host: &Host| {
         format!(
@@ -212,8 +219,8 @@ pub(crate) fn joins(state: &State, lost: &BTreeSet<HostId>, at: SocketAddr) -> V
 }
 
 /// Opens this coordinator's log, if it has one. An unreadable log is an error, unless `older` allows ignoring it.
-fn own_log(home: &DataDir, older: bool, lines: &mut Vec<String>) -> Result<Option<Stopped>> {
-    let dir = home.path("log");
+fn own_log(data_dir: &DataDir, older: bool, lines: &mut Vec<String>) -> Result<Option<Stopped>> {
+    let dir = data_dir.path("log");
     if !dir.join("node.json").exists() {
         return Ok(None);
     }
@@ -231,16 +238,16 @@ fn own_log(home: &DataDir, older: bool, lines: &mut Vec<String>) -> Result<Optio
 }
 
 /// The members of the Raft group when this coordinator last ran.
-fn known(node: &NodeFile) -> Vec<Node> {
+fn known_members(node: &NodeFile) -> Vec<Node> {
     let known = node.known.iter();
     known.map(|k| Node { id: k.node, endpoint: k.endpoint.clone(), key: k.key_digest.clone() }).collect()
 }
 
-fn ready(home: &DataDir) -> Result<NodeFile> {
-    if let Some(why) = home.removed()? {
+fn load_node(data_dir: &DataDir) -> Result<NodeFile> {
+    if let Some(why) = data_dir.removed()? {
         bail!("{why}");
     }
-    home.node()
+    data_dir.node()
 }
 
 fn open(dir: &Path) -> Result<Arc<dyn Disk>> {
@@ -261,33 +268,33 @@ fn line(dir: &Path, of: &Stopped) -> String {
 
 /// Fails if the old group can still form a quorum, or runs on without this coordinator: a second group would be a split
 /// brain.
-async fn refuse_living(home: &DataDir, node: &NodeFile, voters: &[Node]) -> Result<()> {
-    let tls = home.tls(node, SystemClock::shared())?;
-    let mut living = Vec::new();
+async fn refuse_running_group(data_dir: &DataDir, node: &NodeFile, voters: &[Node]) -> Result<()> {
+    let tls = data_dir.tls(node, SystemClock::shared())?;
+    let mut running = Vec::new();
     for other in voters.iter().filter(|other| other.id != node.node) {
         match hello(&other.endpoint, &other.key, &tls).await {
-            Answered::Hello(..) => living.push(other.endpoint.clone()),
-            Answered::Revoked => bail!(
+            HelloOutcome::Hello(..) => running.push(other.endpoint.clone()),
+            HelloOutcome::Revoked => bail!(
                 "the platform is running at {} without this coordinator: move {} away, then run \
                  `muster-coordinator join`",
                 other.endpoint,
-                home.path("").display()
+                data_dir.path("").display()
             ),
-            Answered::Nothing => {}
+            HelloOutcome::Nothing => {}
         }
     }
-    if living.len() + 1 > voters.len() / 2 && !living.is_empty() {
+    if running.len() + 1 > voters.len() / 2 && !running.is_empty() {
         bail!(
             "no recovery is needed: this coordinator forms a quorum with those running at {}. Start it \
              with `systemctl start muster-coordinator`",
-            living.join(" and ")
+            running.join(" and ")
         );
     }
     Ok(())
 }
 
 /// The state and Raft position from which a new incarnation starts.
-pub(crate) struct Found {
+pub(crate) struct RecoveredState {
     pub state: State,
     pub at_ms: u64,
     pub term: u64,
@@ -295,21 +302,24 @@ pub(crate) struct Found {
     pub how: String,
 }
 
-/// The result of [`begin`].
-pub(crate) struct Begun {
+/// The result of [`start_incarnation`].
+pub(crate) struct NewIncarnation {
     pub incarnation: u64,
     /// Where the previous log was moved, if there was one.
-    pub aside: Option<PathBuf>,
+    pub previous_log: Option<PathBuf>,
 }
 
 /// The closing summary and the operator's next steps.
-fn told(home: &DataDir, begun: &Begun) -> Result<Vec<String>> {
-    let node = home.node()?;
-    let kept = begun.aside.iter().map(|aside| format!("the previous log is kept in {}", aside.display()));
+fn next_steps(data_dir: &DataDir, started: &NewIncarnation) -> Result<Vec<String>> {
+    let node = data_dir.node()?;
+    let kept = started
+        .previous_log
+        .iter()
+        .map(|previous_log| format!("the previous log is kept in {}", previous_log.display()));
     let next = [
         format!(
             "incarnation {} of platform {} starts with a single coordinator, {} at {}",
-            begun.incarnation, node.platform, node.name, node.advertise
+            started.incarnation, node.platform, node.name, node.advertise
         ),
         "next, on this host:\n  systemctl enable --now muster-coordinator".to_owned(),
         "the other coordinators must rejoin: empty their directories, then run `muster-coordinator join` \
@@ -322,14 +332,14 @@ fn told(home: &DataDir, begun: &Begun) -> Result<Vec<String>> {
 /// Replaces the log with that of a new incarnation, which does not wait for the `lost` hosts.
 ///
 /// The new log is complete before the old one is moved, so an interrupted run can be repeated.
-pub(crate) fn begin(
-    home: &DataDir,
+pub(crate) fn start_incarnation(
+    data_dir: &DataDir,
     node: NodeFile,
-    found_here: Found,
+    recovered: RecoveredState,
     lost: &BTreeSet<HostId>,
-) -> Result<Begun> {
-    let Found { mut state, at_ms, term, from, how } = found_here;
-    let key = home.key()?.digest().to_string();
+) -> Result<NewIncarnation> {
+    let RecoveredState { mut state, at_ms, term, from, how } = recovered;
+    let key = data_dir.key()?.digest().to_string();
     let index = from.index + ENTRIES_SKIPPED;
     let at_ms = at_ms.max(SystemClock::shared().now_ms());
     let incarnation = node.incarnation + 1;
@@ -343,12 +353,16 @@ pub(crate) fn begin(
     };
     ensure!(incarnation::begin(&mut state, &beginning, lost), "the state contains no platform");
     let node = NodeFile {
-        known: vec![Known { node: node.node, endpoint: node.advertise.to_string(), key_digest: key.clone() }],
+        known: vec![KnownCoordinator {
+            node: node.node,
+            endpoint: node.advertise.to_string(),
+            key_digest: key.clone(),
+        }],
         has_log: true,
         incarnation,
         ..node
     };
-    let new = home.path(NEW);
+    let new = data_dir.path(NEW_LOG_DIR);
     if new.exists() {
         std::fs::remove_dir_all(&new).with_context(|| format!("removing {}", new.display()))?;
     }
@@ -358,21 +372,22 @@ pub(crate) fn begin(
     let group = group_name(&node.platform_id, incarnation);
     let body = encode_state(&state);
     let from = Position { term: from.term, index };
-    found(&disk, &Beginning { platform: &group, node: member, from, term, at_ms, body: &body })?;
+    create_group(&disk, &NewGroup { platform: &group, node: member, from, term, at_ms, body: &body })?;
     drop(disk);
-    home.store_node(&node)?;
-    let before = home.path("log").exists();
-    let aside = before.then(|| home.path(&format!("log.before-{incarnation}")));
-    if let Some(path) = &aside {
-        std::fs::rename(home.path("log"), path).with_context(|| format!("renaming to {}", path.display()))?;
+    data_dir.store_node(&node)?;
+    let before = data_dir.path("log").exists();
+    let previous_log = before.then(|| data_dir.path(&format!("log.before-{incarnation}")));
+    if let Some(path) = &previous_log {
+        std::fs::rename(data_dir.path("log"), path)
+            .with_context(|| format!("renaming to {}", path.display()))?;
     }
-    finish_interrupted(home)?;
-    Ok(Begun { incarnation, aside })
+    finish_interrupted(data_dir)?;
+    Ok(NewIncarnation { incarnation, previous_log })
 }
 
 /// Renames the new log into place if the old one is gone. Returns whether it did.
-fn finish_interrupted(home: &DataDir) -> Result<bool> {
-    let (log, new) = (home.path("log"), home.path(NEW));
+fn finish_interrupted(data_dir: &DataDir) -> Result<bool> {
+    let (log, new) = (data_dir.path("log"), data_dir.path(NEW_LOG_DIR));
     if log.join("node.json").exists() || !new.join("node.json").exists() {
         return Ok(false);
     }
@@ -383,7 +398,7 @@ fn finish_interrupted(home: &DataDir) -> Result<bool> {
             .with_context(|| format!("{} is not empty but has no node.json", log.display()))?;
     }
     std::fs::rename(&new, &log).with_context(|| format!("renaming {}", new.display()))?;
-    std::fs::File::open(home.path(""))?.sync_all()?;
+    std::fs::File::open(data_dir.path(""))?.sync_all()?;
     Ok(true)
 }
 
@@ -417,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_that_goes_on_keeps_its_key_also_under_an_earlier_number_and_after_its_removal() {
+    fn the_recovered_node_keeps_its_key_under_earlier_ids_and_after_removal() {
         let mut state = platform();
         for (serial, number, key) in [("01", 7, "own"), ("02", 8, "own"), ("03", 9, "other")] {
             let (subject, key_digest) = (format!("muster://shop/coordinator/{number}"), key.to_owned());
@@ -445,11 +460,14 @@ mod tests {
     #[test]
     fn a_copy_from_before_a_rotation_follows_the_ca_of_the_snapshot() {
         let root = std::env::temp_dir().join(format!("muster-recovery-ca-{}", std::process::id()));
-        let (home, advertise) = (DataDir::new(&root), "127.0.0.1:7400".parse().unwrap());
-        let context = home.path("context.json");
-        init(&home, &Init { platform: shop(), name: shop(), advertise, timings: "lan".to_owned(), context })
-            .unwrap();
-        let (seal, former) = (home.seal_key().unwrap(), home.bootstrap_ca().unwrap().unwrap());
+        let (data_dir, advertise) = (DataDir::new(&root), "127.0.0.1:7400".parse().unwrap());
+        let context = data_dir.path("context.json");
+        init(
+            &data_dir,
+            &Init { platform: shop(), name: shop(), advertise, timings: "lan".to_owned(), context },
+        )
+        .unwrap();
+        let (seal, former) = (data_dir.seal_key().unwrap(), data_dir.bootstrap_ca().unwrap().unwrap());
         let later = SystemClock::shared().now_ms() + 60_000;
         let next = Ca::create(&shop(), later).unwrap();
         let sealed =
@@ -470,21 +488,21 @@ mod tests {
         };
         change(&mut after, 3, CommandKind::BeginCaRotation(Box::new(new)));
 
-        follow_ca(&home, &mut before).unwrap();
+        follow_ca(&data_dir, &mut before).unwrap();
         assert!(before.certificates.is_empty(), "it has that one");
-        follow_ca(&home, &mut after).unwrap();
-        assert_eq!(home.credentials().unwrap().ca(), mark(&after.ca.as_ref().unwrap().bundle()));
+        follow_ca(&data_dir, &mut after).unwrap();
+        assert_eq!(data_dir.credentials().unwrap().ca(), mark(&after.ca.as_ref().unwrap().bundle()));
         assert_eq!(after.certificates.len(), 1);
-        let (foreign, own) = (SealKey::generate().unwrap(), home.ca_pem().unwrap());
-        assert!(signs(&after, &seal, &own).unwrap());
-        assert!(signs(&after, &foreign, &own).is_err(), "no secret of this state could be opened");
-        let refused = follow_ca(&home, &mut before).unwrap_err().to_string();
+        let (foreign, own) = (SealKey::generate().unwrap(), data_dir.ca_pem().unwrap());
+        assert!(is_issuer(&after, &seal, &own).unwrap());
+        assert!(is_issuer(&after, &foreign, &own).is_err(), "no secret of this state could be opened");
+        let refused = follow_ca(&data_dir, &mut before).unwrap_err().to_string();
         assert!(refused.contains("predates a CA rotation"), "{refused}");
         std::fs::remove_dir_all(root).unwrap();
     }
 
     #[test]
-    fn of_another_address_every_host_is_told() {
+    fn a_new_address_yields_a_rejoin_command_for_every_host() {
         let mut state = platform();
         let host = HostRegistration {
             id: HostId::new("0123456789abcdef").unwrap(),
@@ -509,54 +527,59 @@ mod tests {
             incarnation: 1,
         };
         for same in [None, Some(before)] {
-            assert!(move_to(&mut node, same, &state).is_empty() && node.advertise == before);
+            assert!(set_address(&mut node, same, &state).is_empty() && node.advertise == before);
         }
-        let told = move_to(&mut node, Some(new), &state);
+        let instructions = set_address(&mut node, Some(new), &state);
         assert_eq!(node.advertise, new);
-        assert!(told[0].contains("admin issue"), "{told:?}");
-        assert!(told[1].contains("h2: ") && told[1].contains("--coordinator 10.0.0.9:7400"), "{told:?}");
+        assert!(instructions[0].contains("admin issue"), "{instructions:?}");
+        assert!(
+            instructions[1].contains("h2: ") && instructions[1].contains("--coordinator 10.0.0.9:7400"),
+            "{instructions:?}"
+        );
     }
 
-    fn made(root: &Path) -> DataDir {
-        let (home, advertise) = (DataDir::new(root), "127.0.0.1:7400".parse().expect("an address"));
-        let context = home.path("context.json");
-        let wish = Init { platform: shop(), name: shop(), advertise, timings: "lan".to_owned(), context };
-        init(&home, &wish).expect("the directory is new");
-        home
+    fn initialized(root: &Path) -> DataDir {
+        let (data_dir, advertise) = (DataDir::new(root), "127.0.0.1:7400".parse().expect("an address"));
+        let context = data_dir.path("context.json");
+        let options = Init { platform: shop(), name: shop(), advertise, timings: "lan".to_owned(), context };
+        init(&data_dir, &options).expect("the directory is new");
+        data_dir
     }
 
     #[tokio::test]
-    async fn of_several_survivors_that_know_more_the_best_is_named() {
+    async fn the_survivor_with_the_newest_log_is_named() {
         let root = std::env::temp_dir().join(format!("muster-recovery-best-{}", std::process::id()));
-        let home = made(&root);
+        let data_dir = initialized(&root);
         for (dir, index) in [("log", 5), ("best", 9), ("better", 7)] {
-            std::fs::create_dir(home.path(dir)).expect("a directory can be made");
-            let disk = open(&home.path(dir)).expect("nobody has it");
+            std::fs::create_dir(data_dir.path(dir)).expect("a directory can be made");
+            let disk = open(&data_dir.path(dir)).expect("nobody has it");
             let node = Node { id: 1, endpoint: "127.0.0.1:7400".to_owned(), key: "k".to_owned() };
             let from = Position { term: 1, index };
-            let beginning = Beginning { platform: "x", node, from, term: 1, at_ms: 1, body: b"state" };
-            found(&disk, &beginning).expect("it is empty");
+            let beginning = NewGroup { platform: "x", node, from, term: 1, at_ms: 1, body: b"state" };
+            create_group(&disk, &beginning).expect("it is empty");
         }
-        let others = vec![home.path("best"), home.path("better")];
-        let wish = Recover { others, compared: false, advertise: None };
-        let refused = recover(&home, &wish).await.expect_err("both know more").to_string();
-        let best = format!("{} has a newer log than this coordinator", home.path("best").display());
+        let others = vec![data_dir.path("best"), data_dir.path("better")];
+        let options = Recover { others, compared: false, advertise: None };
+        let refused = recover(&data_dir, &options).await.expect_err("both know more").to_string();
+        let best = format!("{} has a newer log than this coordinator", data_dir.path("best").display());
         assert!(refused.contains(&best), "{refused}");
         std::fs::remove_dir_all(root).expect("the directory is ours");
     }
 
     #[test]
-    fn a_log_is_said_to_be_kept_only_if_there_was_one() {
+    fn the_previous_log_is_mentioned_only_if_it_existed() {
         let root = std::env::temp_dir().join(format!("muster-recovery-kept-{}", std::process::id()));
-        let home = made(&root);
-        let begin_anew = || {
+        let data_dir = initialized(&root);
+        let recover_once = || {
             let from = Position { term: 1, index: 1 };
-            let found = Found { state: platform(), at_ms: 1, term: 1, from, how: "restored".to_owned() };
-            let node = home.node().expect("it is a coordinator's");
-            let begun = begin(&home, node, found, &BTreeSet::new()).expect("nothing is in the way");
-            told(&home, &begun).expect("it is a coordinator's").join("\n")
+            let recovered =
+                RecoveredState { state: platform(), at_ms: 1, term: 1, from, how: "restored".to_owned() };
+            let node = data_dir.node().expect("it is a coordinator's");
+            let started = start_incarnation(&data_dir, node, recovered, &BTreeSet::new())
+                .expect("nothing is in the way");
+            next_steps(&data_dir, &started).expect("it is a coordinator's").join("\n")
         };
-        let (first, second) = (begin_anew(), begin_anew());
+        let (first, second) = (recover_once(), recover_once());
         assert!(!first.contains("the previous log"), "{first}");
         assert!(
             second.contains("the previous log is kept in") && second.contains("log.before-3"),
@@ -566,15 +589,15 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_cannot_be_read_is_put_aside_only_if_that_was_meant() {
+    fn an_unreadable_log_is_ignored_only_with_the_older_flag() {
         let root = std::env::temp_dir().join(format!("muster-recovery-{}", std::process::id()));
-        let (home, mut lines) = (DataDir::new(&root), Vec::new());
-        std::fs::create_dir_all(home.path("log")).unwrap();
-        assert!(own_log(&home, false, &mut lines).unwrap().is_none() && lines.is_empty());
-        std::fs::write(home.path("log").join("node.json"), "half").unwrap();
-        let refused = own_log(&home, false, &mut lines).err().unwrap().to_string();
+        let (data_dir, mut lines) = (DataDir::new(&root), Vec::new());
+        std::fs::create_dir_all(data_dir.path("log")).unwrap();
+        assert!(own_log(&data_dir, false, &mut lines).unwrap().is_none() && lines.is_empty());
+        std::fs::write(data_dir.path("log").join("node.json"), "half").unwrap();
+        let refused = own_log(&data_dir, false, &mut lines).err().unwrap().to_string();
         assert!(refused.contains("node.json") && refused.ends_with("`--older`"), "{refused}");
-        assert!(own_log(&home, true, &mut lines).unwrap().is_none());
+        assert!(own_log(&data_dir, true, &mut lines).unwrap().is_none());
         assert!(lines[0].ends_with("moved aside unchanged"), "{lines:?}");
         std::fs::remove_dir_all(root).unwrap();
     }

@@ -28,7 +28,7 @@ use tonic::service::Routes;
 use crate::cluster::dialer::TlsDialer;
 use crate::cluster::log_time::LogTime;
 use crate::cluster::membership;
-use crate::cluster::membership::Lost;
+use crate::cluster::membership::StopReason;
 use crate::cluster::proposer::{ChangeError, Proposer};
 use crate::cluster::quorum::Quorum;
 use crate::cluster::replica::Replica;
@@ -38,7 +38,7 @@ use crate::leader::exec::{ExecSessions, TunnelSessions};
 use crate::leader::pushes::Pushes;
 use crate::leader::sessions::Sessions;
 use crate::leader::tag_cache::TagCache;
-use crate::leader::{Heard, Leader};
+use crate::leader::{Leader, LivenessTracker};
 use crate::lifecycle::data_dir::{DataDir, NodeFile};
 use crate::lifecycle::snapshots;
 use crate::pki::authority::{Authority, CA_KEY, record};
@@ -54,7 +54,7 @@ use crate::telemetry::{self, Outboxes};
 use muster_runtime::spool::Spool;
 
 /// Timeout of the leadership transfer at shutdown.
-const HANDOVER: Duration = Duration::from_secs(3);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval at which unused image archives are deleted.
 const SWEEP: Duration = Duration::from_secs(2);
 /// How long shutdown waits for tasks.
@@ -80,11 +80,11 @@ pub struct Parts {
     /// The archives of those transfers.
     pub spool: Spool,
     /// `muster exec` sessions that wait for their agents.
-    pub programs: ExecSessions,
+    pub exec_sessions: ExecSessions,
     /// Tunnels that wait for their agents.
     pub tunnels: TunnelSessions,
     /// The hosts' liveness, while this node is the leader.
-    pub heard: Heard,
+    pub liveness: LivenessTracker,
     /// Its contact with a quorum and with agents.
     pub quorum: Quorum,
     /// The traces in progress.
@@ -95,7 +95,7 @@ pub struct Parts {
     /// The system clock without unconfirmed large steps.
     pub clock: SharedClock,
     /// The same clock by its concrete type, for confirming steps.
-    pub steady: Arc<FilteredClock>,
+    pub filtered_clock: Arc<FilteredClock>,
     /// The platform's time.
     pub time: LogTime,
     /// Log lines and spans that wait for an agent.
@@ -115,36 +115,36 @@ pub struct RunOptions {
 /// Runs the coordinator until SIGTERM or a fatal error.
 ///
 /// # Errors
-/// Startup or an essential task failed. The error is [`Final`] if a restart cannot help.
-pub async fn run(home: &DataDir, wish: &RunOptions, metrics: ListenAddress) -> Result<()> {
-    let _lock = home.lock()?;
+/// Startup or an essential task failed. The error is [`PermanentError`] if a restart cannot help.
+pub async fn run(data_dir: &DataDir, options: &RunOptions, metrics: ListenAddress) -> Result<()> {
+    let _lock = data_dir.lock()?;
     // Before the port opens, so that a coordinator that responds there also has its admin socket and stops cleanly.
-    let (admin_socket, terminated) = (admin::bind(home)?, termination()?);
+    let (admin_socket, terminated) = (admin::bind(data_dir)?, termination()?);
     let parts =
-        start(home, wish, |log| Ok((Arc::new(OsDisk::open(log)?), SnapshotPolicy::default()))).await?;
+        start(data_dir, options, |log| Ok((Arc::new(OsDisk::open(log)?), SnapshotPolicy::default()))).await?;
     admin::serve(admin_socket, &parts);
-    snapshots::start(home, &parts, wish.snapshots);
+    snapshots::start(data_dir, &parts, options.snapshots);
     sweep_images(&parts);
     crate::notify::quorum::start(&parts);
     telemetry::start(&parts, metrics);
-    wait_for_end(home, &parts, terminated).await
+    wait_for_end(data_dir, &parts, terminated).await
 }
 
 /// Starts Raft, the RPC server and the leader task. `open` returns the log's disk and Raft's snapshot policy.
 ///
 /// # Errors
-/// Startup failed. The error is [`Final`] if a restart cannot help.
+/// Startup failed. The error is [`PermanentError`] if a restart cannot help.
 pub async fn start(
-    home: &DataDir,
-    wish: &RunOptions,
+    data_dir: &DataDir,
+    options: &RunOptions,
     open: impl FnOnce(&Path) -> io::Result<(Arc<dyn Disk>, SnapshotPolicy)>,
 ) -> Result<Parts> {
-    let node = home.node()?;
-    if let Some(why) = home.removed()? {
-        return Err(Final(why).into());
+    let node = data_dir.node()?;
+    if let Some(why) = data_dir.removed()? {
+        return Err(PermanentError(why).into());
     }
-    if let Some(other) = wish.advertise.filter(|other| *other != node.advertise) {
-        return Err(Final(format!(
+    if let Some(other) = options.advertise.filter(|other| *other != node.advertise) {
+        return Err(PermanentError(format!(
             "this is coordinator {} at {}, and its address cannot be changed to {other}. Remove it and \
              join a new one with --advertise {other}: docs/guides/coordinators.md",
             node.name, node.advertise
@@ -152,34 +152,36 @@ pub async fn start(
         .into());
     }
     let clock = Arc::new(FilteredClock::new(SystemClock::shared()));
-    let tls = Arc::new(home.tls(&node, Arc::clone(&clock) as SharedClock)?);
+    let tls = Arc::new(data_dir.tls(&node, Arc::clone(&clock) as SharedClock)?);
     membership::warn_of_foreign_address(&node);
-    membership::refuse_double(home, &node, &tls).await.map_err(|error| Final(error.to_string()))?;
-    let log = open(&home.path("log")).context("opening the Raft log")?;
-    let parts = take_part(home, &node, log, &tls, clock).await?;
-    keep_time(&parts);
+    membership::refuse_duplicate(data_dir, &node, &tls)
+        .await
+        .map_err(|error| PermanentError(error.to_string()))?;
+    let log = open(&data_dir.path("log")).context("opening the Raft log")?;
+    let parts = start_parts(data_dir, &node, log, &tls, clock).await?;
+    follow_log_time(&parts);
     wall_clock::start(&parts);
     // Before the port opens: a join needs the CA key in the state.
-    match home.bootstrap_ca()? {
-        Some(ca) => form(home, &node, &parts, &ca).await?,
+    match data_dir.bootstrap_ca()? {
+        Some(ca) => bootstrap_platform(data_dir, &node, &parts, &ca).await?,
         // Deleting the bootstrap directory may have been interrupted.
-        None => home.end_bootstrap()?,
+        None => data_dir.end_bootstrap()?,
     }
-    let listen = wish.listen.unwrap_or_else(|| everywhere(node.advertise));
+    let listen = options.listen.unwrap_or_else(|| wildcard_address(node.advertise));
     serve(&parts, listen).await?;
     tracing::info!(%listen, node = node.node, platform = %node.platform, "serving");
     lead(&parts);
-    renew::start(home, &node, &parts);
+    renew::start(data_dir, &node, &parts);
     Ok(parts)
 }
 
 /// The wildcard address of the advertised address's family, because an IPv4 socket accepts no IPv6 connections.
-fn everywhere(advertise: SocketAddr) -> SocketAddr {
+fn wildcard_address(advertise: SocketAddr) -> SocketAddr {
     let any = if advertise.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
     SocketAddr::new(any, advertise.port())
 }
 
-fn keep_time(parts: &Parts) {
+fn follow_log_time(parts: &Parts) {
     let (stop, follow) = (parts.tasks.token(), parts.time.clone().follow(parts.consensus.watch_applied()));
     parts.tasks.spawn("time", OnError::Log, async move {
         stop.run_until_cancelled(follow).await;
@@ -209,16 +211,16 @@ fn sweep_images(parts: &Parts) {
 /// An error that a restart cannot fix. Its exit code tells systemd not to restart the service.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Final(String);
+pub struct PermanentError(String);
 
-async fn take_part(
-    home: &DataDir,
+async fn start_parts(
+    data_dir: &DataDir,
     node: &NodeFile,
     (disk, snapshots): (Arc<dyn Disk>, SnapshotPolicy),
     tls: &Arc<Tls>,
-    steady: Arc<FilteredClock>,
+    filtered_clock: Arc<FilteredClock>,
 ) -> Result<Parts> {
-    let clock = Arc::clone(&steady) as SharedClock;
+    let clock = Arc::clone(&filtered_clock) as SharedClock;
     let config = Config {
         node_id: node.node,
         platform: node.group(),
@@ -238,11 +240,11 @@ async fn take_part(
     )
     .await?;
     if !node.has_log {
-        home.store_node(&NodeFile { has_log: true, ..node.clone() })?;
+        data_dir.store_node(&NodeFile { has_log: true, ..node.clone() })?;
     }
     let proposer = Proposer::new(consensus.clone(), replica.clone());
-    let seal = home.seal_key()?;
-    let ca_pem = home.ca_pem()?;
+    let seal = data_dir.seal_key()?;
+    let ca_pem = data_dir.ca_pem()?;
     let authority = Authority::new(&ca_pem, seal, replica.clone(), proposer.clone(), Arc::clone(&clock));
     Ok(Parts {
         outboxes: Outboxes::new(&replica, clock.now_ms().saturating_mul(1_000)),
@@ -253,22 +255,22 @@ async fn take_part(
         sessions: Sessions::default(),
         tags: TagCache::default(),
         pushes: Pushes::default(),
-        programs: ExecSessions::default(),
+        exec_sessions: ExecSessions::default(),
         tunnels: TunnelSessions::default(),
-        spool: Spool::new(&home.path("images")),
-        heard: Heard::default(),
+        spool: Spool::new(&data_dir.path("images")),
+        liveness: LivenessTracker::default(),
         quorum: Quorum::default(),
         traces: Traces::default(),
-        run: random_text()?,
+        run: random_id()?,
         tls: Arc::clone(tls),
         clock,
-        steady,
+        filtered_clock,
         time,
         tasks: TaskGroup::new(),
     })
 }
 
-fn random_text() -> Result<String> {
+fn random_id() -> Result<String> {
     let mut bytes = [0_u8; 16];
     getrandom::fill(&mut bytes).map_err(std::io::Error::other)?;
     Ok(hex::encode(bytes))
@@ -303,14 +305,14 @@ async fn serve(parts: &Parts, listen: SocketAddr) -> Result<()> {
         authority: parts.authority.clone(),
         audit: Arc::clone(&refusals) as Arc<dyn Audit>,
         run: parts.run.clone(),
-        clock: Arc::clone(&parts.steady),
+        clock: Arc::clone(&parts.filtered_clock),
     };
     let agents = AgentSessions {
         consensus: parts.consensus.clone(),
         replica: parts.replica.clone(),
         sessions: parts.sessions.clone(),
         pushes: parts.pushes.clone(),
-        programs: parts.programs.clone(),
+        exec_sessions: parts.exec_sessions.clone(),
         tunnels: parts.tunnels.clone(),
         spool: parts.spool.clone(),
         clock: Arc::clone(&parts.clock),
@@ -334,27 +336,33 @@ async fn serve(parts: &Parts, listen: SocketAddr) -> Result<()> {
 }
 
 /// Bootstraps a new platform: creates a single-node group, the platform record, and the encrypted CA key in the log.
-async fn form(home: &DataDir, node: &NodeFile, parts: &Parts, ca: &muster_runtime::ca::Ca) -> Result<()> {
-    let key = home.key()?.digest().to_string();
+async fn bootstrap_platform(
+    data_dir: &DataDir,
+    node: &NodeFile,
+    parts: &Parts,
+    ca: &muster_runtime::ca::Ca,
+) -> Result<()> {
+    let key = data_dir.key()?.digest().to_string();
     let first = Node { id: node.node, endpoint: node.advertise.to_string(), key };
     if let Err(error) = parts.consensus.initialize(first).await {
         // After an interrupted first run the group exists, but the steps below may be missing.
         tracing::info!(%error, "the Raft group already exists");
     }
     let init = CommandKind::Init { id: node.platform_id.clone(), name: node.platform.clone() };
-    once(&parts.proposer, init).await?;
+    propose_once(&parts.proposer, init).await?;
     parts.proposer.propose(&Command::internal(CommandKind::RaiseFormat { to: STATE_FORMAT })).await?;
-    for certificate in &home.first_certificates()? {
-        once(&parts.proposer, record(certificate)).await?;
+    for certificate in &data_dir.first_certificates()? {
+        propose_once(&parts.proposer, record(certificate)).await?;
     }
     if !parts.replica.state().secrets.contains_key(CA_KEY) {
-        once(&parts.proposer, parts.authority.seal(CA_KEY, ca.key_pem().expose().as_bytes())?).await?;
+        propose_once(&parts.proposer, parts.authority.seal(CA_KEY, ca.key_pem().expose().as_bytes())?)
+            .await?;
     }
-    home.end_bootstrap()
+    data_dir.end_bootstrap()
 }
 
 /// Proposes a bootstrap command, and succeeds also if an earlier run has applied it.
-async fn once(proposer: &Proposer, what: CommandKind) -> Result<()> {
+async fn propose_once(proposer: &Proposer, what: CommandKind) -> Result<()> {
     match proposer.propose(&Command::from_actor("init", None, what)).await {
         Ok(_) | Err(ChangeError::Rejected(Rejected::Exists { .. } | Rejected::Stale { .. })) => Ok(()),
         Err(error) => Err(error.into()),
@@ -384,10 +392,10 @@ fn lead(parts: &Parts) {
     });
 }
 
-async fn wait_for_end(home: &DataDir, parts: &Parts, terminated: impl Future<Output = ()>) -> Result<()> {
+async fn wait_for_end(data_dir: &DataDir, parts: &Parts, terminated: impl Future<Output = ()>) -> Result<()> {
     let failure = tokio::select! {
         () = terminated => None,
-        failure = failed(home, parts) => Some(failure),
+        failure = failed(data_dir, parts) => Some(failure),
     };
     match failure {
         // Memory may be ahead of the disk, so stop without transferring leadership.
@@ -396,15 +404,15 @@ async fn wait_for_end(home: &DataDir, parts: &Parts, terminated: impl Future<Out
             Err(reason)
         }
         None => {
-            parts.consensus.shutdown(HANDOVER).await;
+            parts.consensus.shutdown(TRANSFER_TIMEOUT).await;
             Ok(parts.tasks.drain(DRAIN).await?)
         }
     }
 }
 
-/// Resolves with the reason when the coordinator must stop. The error is [`Final`] if a restart cannot help.
-pub async fn failed(home: &DataDir, parts: &Parts) -> anyhow::Error {
-    let node = match home.node() {
+/// Resolves with the reason when the coordinator must stop. The error is [`PermanentError`] if a restart cannot help.
+pub async fn failed(data_dir: &DataDir, parts: &Parts) -> anyhow::Error {
+    let node = match data_dir.node() {
         Ok(node) => node,
         Err(error) => return error,
     };
@@ -412,19 +420,19 @@ pub async fn failed(home: &DataDir, parts: &Parts) -> anyhow::Error {
     tokio::select! {
         reason = parts.consensus.failed() => anyhow::Error::msg(reason),
         () = stop.cancelled() => anyhow::Error::msg("an essential task failed"),
-        lost = membership::lost(home, &node, parts) => end_of(home, lost),
+        lost = membership::lost(data_dir, &node, parts) => exit_error(data_dir, lost),
     }
 }
 
-fn end_of(home: &DataDir, lost: Lost) -> anyhow::Error {
+fn exit_error(data_dir: &DataDir, lost: StopReason) -> anyhow::Error {
     let why = match lost {
-        Lost::Unfit(why) => why,
-        Lost::Removed(why) => {
-            if let Err(error) = home.mark_removed(&why) {
+        StopReason::Misconfigured(why) => why,
+        StopReason::Removed(why) => {
+            if let Err(error) = data_dir.mark_removed(&why) {
                 tracing::error!(error = format!("{error:#}"), "cannot record this coordinator's removal");
             }
             why
         }
     };
-    Final(why).into()
+    PermanentError(why).into()
 }

@@ -17,7 +17,7 @@ use crate::lifecycle::data_dir::DataDir;
 use crate::lifecycle::run::Parts;
 use crate::rpc::identity::PROGRAM;
 
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SUFFIX: &str = ".muster-snapshot";
 
 /// The interval and retention of scheduled snapshots.
@@ -64,16 +64,16 @@ pub fn file(state: &State, term: u64) -> Option<Vec<u8>> {
 }
 
 /// Starts the task that saves scheduled snapshots in `snapshots/`. Failures are logged and retried.
-pub fn start(home: &DataDir, parts: &Parts, schedule: Schedule) {
+pub fn start(data_dir: &DataDir, parts: &Parts, schedule: Schedule) {
     if schedule.is_off() {
         return;
     }
-    let (dir, parts) = (home.path("snapshots"), parts.clone());
+    let (dir, parts) = (data_dir.path("snapshots"), parts.clone());
     let (tasks, stop) = (parts.tasks.clone(), parts.tasks.token());
     tasks.spawn("snapshots", OnError::Log, async move {
-        let mut tick = tokio::time::interval(LOOK);
+        let mut tick = tokio::time::interval(POLL_INTERVAL);
         while stop.run_until_cancelled(tick.tick()).await.is_some() {
-            if let Err(error) = look(&dir, &parts, schedule).await {
+            if let Err(error) = save_if_due(&dir, &parts, schedule).await {
                 tracing::warn!(error = format!("{error:#}"), "cannot save a scheduled snapshot; retrying");
                 let again = tokio::time::sleep(schedule.every.min(Duration::from_secs(60)));
                 stop.run_until_cancelled(again).await;
@@ -83,13 +83,13 @@ pub fn start(home: &DataDir, parts: &Parts, schedule: Schedule) {
     });
 }
 
-async fn look(dir: &Path, parts: &Parts, schedule: Schedule) -> Result<()> {
+async fn save_if_due(dir: &Path, parts: &Parts, schedule: Schedule) -> Result<()> {
     let at = dir.to_owned();
     if !simulated::blocking(move || is_due(&at, schedule)).await?? {
         return Ok(());
     }
     // A lagging node would otherwise save stale state as the newest snapshot, and delete another for it.
-    if parts.consensus.linearizable(LOOK).await.is_err() {
+    if parts.consensus.linearizable(POLL_INTERVAL).await.is_err() {
         return Ok(());
     }
     let (dir, state, term) = (dir.to_owned(), parts.replica.state(), parts.consensus.status().term);
@@ -100,8 +100,8 @@ async fn look(dir: &Path, parts: &Parts, schedule: Schedule) -> Result<()> {
 ///
 /// # Errors
 /// The directory cannot be read.
-pub fn list(home: &DataDir) -> Result<Vec<String>> {
-    let dir = home.path("snapshots");
+pub fn list(data_dir: &DataDir) -> Result<Vec<String>> {
+    let dir = data_dir.path("snapshots");
     let kept = kept(&dir).with_context(|| format!("reading {}", dir.display()))?;
     kept.into_iter().map(|(at, path)| line(at, &path)).collect()
 }
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_young_platform_is_kept_more_often() {
+    fn a_new_platform_gets_snapshots_more_often() {
         let schedule = Schedule { every: Duration::from_secs(6 * 3600), keep: 12 };
         assert_eq!(schedule.due(1).as_secs(), 10);
         assert_eq!(schedule.due(6).as_secs(), 337);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn none_are_made_without_a_time_or_a_number() {
+    fn a_zero_interval_or_retention_disables_snapshots() {
         let schedule = Schedule { every: Duration::from_secs(1), keep: 1 };
         assert!(!schedule.is_off());
         assert!(Schedule { keep: 0, ..schedule }.is_off());
@@ -185,16 +185,17 @@ mod tests {
 
     #[test]
     fn the_newest_are_kept_and_each_can_be_read() {
-        let home = DataDir::new(&std::env::temp_dir().join(format!("muster-saved-{}", std::process::id())));
-        let root = home.path("snapshots");
-        let look = |schedule: Schedule, state: &State| {
+        let data_dir =
+            DataDir::new(&std::env::temp_dir().join(format!("muster-saved-{}", std::process::id())));
+        let root = data_dir.path("snapshots");
+        let save_if_due = |schedule: Schedule, state: &State| {
             if is_due(&root, schedule).unwrap() {
                 keep(&root, schedule.keep, state, 1).unwrap();
             }
         };
         let mut state = State::default();
         let schedule = Schedule { every: Duration::ZERO, keep: 2 };
-        look(schedule, &state);
+        save_if_due(schedule, &state);
         assert!(kept(&root).unwrap().is_empty());
         let init = CommandKind::Init { id: "x".to_owned(), name: Name::new("shop").unwrap() };
         let meta = |index| LogMeta { index: LogIndex(index), at: Timestamp(index) };
@@ -202,7 +203,7 @@ mod tests {
         for index in 2..6 {
             let audit = CommandKind::Audit { action: "test".to_owned() };
             apply(&mut state, &Command::internal(audit), meta(index)).unwrap();
-            look(schedule, &state);
+            save_if_due(schedule, &state);
         }
         let left = kept(&root).unwrap();
         assert_eq!(left.len(), 2);
@@ -210,19 +211,19 @@ mod tests {
         assert_eq!(snapshot_file::decode(&file).unwrap().0.index, 5);
         let long = Schedule { every: Duration::from_secs(3600), keep: 2 };
         apply(&mut state, &Command::internal(CommandKind::Audit { action: String::new() }), meta(7)).unwrap();
-        look(long, &state);
+        save_if_due(long, &state);
         assert_eq!(kept(&root).unwrap(), left);
         let ahead = SystemTime::now() + schedule.every + Duration::from_secs(3600);
         std::fs::File::open(&left[0].1).unwrap().set_modified(ahead).unwrap();
-        look(schedule, &state);
+        save_if_due(schedule, &state);
         let after = kept(&root).unwrap();
         assert!(after[0].0 < ahead && after[0].1 == left[0].1 && after.len() == 2, "{after:?}");
         std::fs::write(&left[1].1, "half").unwrap();
-        let lines = list(&home).unwrap();
+        let lines = list(&data_dir).unwrap();
         // The order is undefined, because the files may have the same modification time.
-        let told = |name: &str, end: &str| lines.iter().any(|l| l.contains(name) && l.ends_with(end));
-        assert!(told("000005.muster-snapshot", "old  platform shop  incarnation 1  index 5"), "{lines:?}");
-        assert!(told("000004.muster-snapshot", "not a Muster snapshot"), "{lines:?}");
-        std::fs::remove_dir_all(home.path("")).unwrap();
+        let listed = |name: &str, end: &str| lines.iter().any(|l| l.contains(name) && l.ends_with(end));
+        assert!(listed("000005.muster-snapshot", "old  platform shop  incarnation 1  index 5"), "{lines:?}");
+        assert!(listed("000004.muster-snapshot", "not a Muster snapshot"), "{lines:?}");
+        std::fs::remove_dir_all(data_dir.path("")).unwrap();
     }
 }

@@ -33,7 +33,7 @@ pub const FORMER_CA: &str = "/ca-former";
 const PASSWORD_BYTES: usize = 24;
 
 /// An issued certificate, and the CAs that its holder must trust.
-pub struct Given {
+pub struct IssuedChain {
     pub certificate: PeerCertificate,
     /// The certificate as PEM. During a rotation, the new CA's cross-signed certificate follows it.
     pub pem: String,
@@ -88,7 +88,7 @@ impl Authority {
             let former = former_cas(state, &self.seal, self.clock.now_ms())?;
             return Ok(Secret::new([self.trusted(state).as_bytes(), former.expose()].concat()));
         }
-        opened(state, &self.seal, name)
+        decrypt(state, &self.seal, name)
     }
 
     /// Encrypts a secret and encodes it as the state stores it.
@@ -168,19 +168,19 @@ impl Authority {
     ///
     /// # Errors
     /// The CSR is invalid, or the record cannot be committed.
-    pub async fn issue(&self, csr_pem: &str, identity: &Identity, actor: &str) -> Result<Given> {
+    pub async fn issue(&self, csr_pem: &str, identity: &Identity, actor: &str) -> Result<IssuedChain> {
         let state = self.replica.state();
         let issued = self.ca(&state)?.issue(csr_pem, identity, certificate_life(), self.clock.now_ms())?;
-        let given = given(&state, issued, self.trusted(&state));
-        let what = record(&given.certificate);
+        let chain = with_chain(&state, issued, self.trusted(&state));
+        let what = record(&chain.certificate);
         self.proposer.propose(&Command::from_actor(actor, None, what)).await?;
-        Ok(given)
+        Ok(chain)
     }
 
     /// Signs the recent successor of a client's certificate again, if there is one. Each CI job starts from the same stored
     /// context, and would otherwise add a certificate to the state.
     #[must_use]
-    pub fn reissue(&self, csr_pem: &str, old: &PeerCertificate) -> Option<Result<Given>> {
+    pub fn reissue(&self, csr_pem: &str, old: &PeerCertificate) -> Option<Result<IssuedChain>> {
         let (state, life, subject) = (self.replica.state(), certificate_life(), old.identity.uri());
         let of_key = state
             .certificates
@@ -196,7 +196,7 @@ impl Authority {
         let issued = self
             .ca(&state)
             .and_then(|ca| Ok(ca.issue_numbered(csr_pem, &old.identity, life, began, serial)?));
-        Some(issued.map(|issued| given(&state, issued, self.trusted(&state))))
+        Some(issued.map(|issued| with_chain(&state, issued, self.trusted(&state))))
     }
 
     /// Signs a certificate for a request that may be retried, without recording it. The serial number is derived from the
@@ -211,7 +211,7 @@ impl Authority {
         actor: &str,
         caller: &Caller,
         expires: Option<Timestamp>,
-    ) -> Result<Given> {
+    ) -> Result<IssuedChain> {
         let known = self.derived(&["certificate", actor, &caller.client, &caller.serial.to_string()]);
         let mut serial = [0; SERIAL_LEN];
         serial.copy_from_slice(&known.expose()[..SERIAL_LEN]);
@@ -220,19 +220,19 @@ impl Authority {
         let now_ms = expires.map_or_else(|| self.clock.now_ms(), began);
         let state = self.replica.state();
         let issued = self.ca(&state)?.issue_numbered(csr_pem, identity, life, now_ms, serial)?;
-        Ok(given(&state, issued, self.trusted(&state)))
+        Ok(with_chain(&state, issued, self.trusted(&state)))
     }
 
     /// Derives a secret from `parts` and the seal key, so that a retried request gets the same result from every
     /// coordinator.
     #[must_use]
     pub fn derived(&self, parts: &[&str]) -> Secret<[u8; 32]> {
-        let mut said = Sha256::new();
+        let mut hasher = Sha256::new();
         for part in parts {
-            said.update((part.len() as u64).to_be_bytes());
-            said.update(part);
+            hasher.update((part.len() as u64).to_be_bytes());
+            hasher.update(part);
         }
-        let keyed = Sha256::new().chain_update(self.seal.secret().expose()).chain_update(said.finalize());
+        let keyed = Sha256::new().chain_update(self.seal.secret().expose()).chain_update(hasher.finalize());
         Secret::new(keyed.finalize().into())
     }
 
@@ -266,21 +266,21 @@ impl Authority {
 }
 
 /// During a rotation, appends the cross-signed CA certificate for peers that trust only the previous CA.
-fn given(state: &State, issued: Issued, ca_pem: String) -> Given {
+fn with_chain(state: &State, issued: Issued, ca_pem: String) -> IssuedChain {
     let rotating = state.ca.as_ref().filter(|ca| ca.rotation.is_some());
-    let word = rotating.map_or("", |ca| ca.vouched.as_str());
-    let (certificate, pem) = (issued.certificate, [issued.pem.as_str(), word].concat());
-    Given { certificate, pem, ca_pem }
+    let cross_signed = rotating.map_or("", |ca| ca.vouched.as_str());
+    let (certificate, pem) = (issued.certificate, [issued.pem.as_str(), cross_signed].concat());
+    IssuedChain { certificate, pem, ca_pem }
 }
 
-fn opened(state: &State, seal: &SealKey, name: &str) -> Result<Secret<Vec<u8>>> {
+fn decrypt(state: &State, seal: &SealKey, name: &str) -> Result<Secret<Vec<u8>>> {
     let row = state.secrets.get(name).with_context(|| format!("there is no secret {name}"))?;
     let sealed = STANDARD.decode(&row.sealed).context("a sealed secret is not base64")?;
     Ok(seal.open(&sealed, bound_to(name))?)
 }
 
 fn ca_key(state: &State, seal: &SealKey) -> Result<Secret<String>> {
-    let key = String::from_utf8(opened(state, seal, CA_KEY)?.expose().clone());
+    let key = String::from_utf8(decrypt(state, seal, CA_KEY)?.expose().clone());
     Ok(Secret::new(key.context("the CA key is not text")?))
 }
 
@@ -289,7 +289,7 @@ fn former_cas(state: &State, seal: &SealKey, now_ms: u64) -> Result<Secret<Vec<u
     match state.secrets.get(FORMER_CA) {
         // Earlier versions stored no timestamp.
         Some(row) if row.changed == Timestamp(0) || outlives(row.changed, now_ms) => {
-            opened(state, seal, FORMER_CA)
+            decrypt(state, seal, FORMER_CA)
         }
         _ => Ok(Secret::new(Vec::new())),
     }
@@ -305,29 +305,29 @@ fn outlives(replaced: Timestamp, now_ms: u64) -> bool {
 ///
 /// # Errors
 /// The CSR is invalid, or the CA key cannot be decrypted.
-pub(crate) fn catch_up(
+pub(crate) fn issue_offline(
     state: &State,
     seal: &SealKey,
     own: &str,
     csr_pem: &str,
     identity: &Identity,
     now_ms: u64,
-) -> Result<Option<Given>> {
-    let born = |pem: &str| anyhow::Ok(CaFacts::all(pem)?.first().map(|ca| ca.not_before));
+) -> Result<Option<IssuedChain>> {
+    let valid_from = |pem: &str| anyhow::Ok(CaFacts::all(pem)?.first().map(|ca| ca.not_before));
     let Some(present) = &state.ca else { return Ok(None) };
-    if born(&present.pem)? < born(own)? {
+    if valid_from(&present.pem)? < valid_from(own)? {
         return Ok(None);
     }
     let ca = Ca::from_pem(&present.pem, &ca_key(state, seal)?)?;
     let issued = ca.issue(csr_pem, identity, certificate_life(), now_ms)?;
-    Ok(Some(given(state, issued, present.bundle())))
+    Ok(Some(with_chain(state, issued, present.bundle())))
 }
 
 /// Whether the state's CA is the issuer, that is the first certificate, of the bundle `trusted`.
 ///
 /// # Errors
 /// The CA key cannot be decrypted, because the state was encrypted with another seal key.
-pub(crate) fn signs(state: &State, seal: &SealKey, trusted: &str) -> Result<bool> {
+pub(crate) fn is_issuer(state: &State, seal: &SealKey, trusted: &str) -> Result<bool> {
     if let Some(ca) = &state.ca {
         let same = trusted.starts_with(ca.pem.trim());
         if same {
@@ -364,7 +364,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ca_before_a_rebuild_is_trusted_as_long_as_a_certificate_of_it_lives() {
+    fn the_ca_before_a_rebuild_is_trusted_for_one_certificate_lifetime() {
         let (seal, mut state) = (SealKey::generate().unwrap(), State::default());
         assert!(former_cas(&state, &seal, 0).unwrap().expose().is_empty());
         let sealed = STANDARD.encode(seal.seal(b"former", bound_to(FORMER_CA)).unwrap());

@@ -9,73 +9,73 @@ use muster_core::state::{CaFollower, State};
 use muster_runtime::keys::NodeKey;
 use muster_runtime::tasks::OnError;
 
-use crate::lifecycle::data_dir::{DataDir, Known, NodeFile};
+use crate::lifecycle::data_dir::{DataDir, KnownCoordinator, NodeFile};
 use crate::lifecycle::run::Parts;
 
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The delay after a failure, whose cause, such as a full disk, usually persists.
-const AGAIN: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Timeout of the linearizable read before a renewal.
-const FRESH: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub fn start(home: &DataDir, node: &NodeFile, parts: &Parts) {
-    let (home, parts, mut node) = (home.clone(), parts.clone(), node.clone());
+pub fn start(data_dir: &DataDir, node: &NodeFile, parts: &Parts) {
+    let (data_dir, parts, mut node) = (data_dir.clone(), parts.clone(), node.clone());
     node.has_log = true;
     let (tasks, stop) = (parts.tasks.clone(), parts.tasks.token());
     tasks.spawn("own certificate", OnError::Log, async move {
-        let mut tick = tokio::time::interval(LOOK);
+        let mut tick = tokio::time::interval(POLL_INTERVAL);
         while stop.run_until_cancelled(tick.tick()).await.is_some() {
-            if let Err(error) = follow_group(&home, &mut node, &parts) {
+            if let Err(error) = follow_group(&data_dir, &mut node, &parts) {
                 tracing::warn!(
                     error = format!("{error:#}"),
                     "cannot store the list of coordinators; retrying"
                 );
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
-            tell_name(&node, &parts).await;
-            if let Err(error) = renew(&home, &parts).await {
+            record_name(&node, &parts).await;
+            if let Err(error) = renew(&data_dir, &parts).await {
                 tracing::warn!(
                     error = format!("{error:#}"),
                     "cannot renew this coordinator's certificate; retrying"
                 );
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
-            tell_ca(&node, &parts).await;
+            confirm_ca(&node, &parts).await;
         }
         Ok::<(), Infallible>(())
     });
 }
 
 /// Pins and stores the members' keys. A platform that was off until its certificates expired needs them to restart.
-fn follow_group(home: &DataDir, node: &mut NodeFile, parts: &Parts) -> Result<()> {
+fn follow_group(data_dir: &DataDir, node: &mut NodeFile, parts: &Parts) -> Result<()> {
     let members = parts.consensus.status().members;
     // A joining node may have replayed only memberships older than the list in its join reply.
     if !members.iter().any(|member| member.node.id == node.node) {
         return Ok(());
     }
-    let known: Vec<Known> = members
+    let known: Vec<KnownCoordinator> = members
         .into_iter()
-        .map(|m| Known { node: m.node.id, endpoint: m.node.endpoint, key_digest: m.node.key })
+        .map(|m| KnownCoordinator { node: m.node.id, endpoint: m.node.endpoint, key_digest: m.node.key })
         .collect();
     if known != node.known {
         parts.tls.pins().replace(known.iter().filter_map(|known| known.key_digest.parse().ok()));
-        remember(home, node, known)?;
+        remember(data_dir, node, known)?;
     }
     Ok(())
 }
 
 /// Updates `node` only after the file is written, so that the next poll retries a failure.
-fn remember(home: &DataDir, node: &mut NodeFile, known: Vec<Known>) -> Result<()> {
+fn remember(data_dir: &DataDir, node: &mut NodeFile, known: Vec<KnownCoordinator>) -> Result<()> {
     let newer = NodeFile { known, ..node.clone() };
-    home.store_node(&newer)?;
+    data_dir.store_node(&newer)?;
     *node = newer;
     Ok(())
 }
 
 /// Records this coordinator's name in the state if it is missing there. The Raft membership has no names.
-async fn tell_name(node: &NodeFile, parts: &Parts) {
+async fn record_name(node: &NodeFile, parts: &Parts) {
     let member = parts.consensus.status().members.iter().any(|member| member.node.id == node.node);
     let known = parts.replica.state().coordinators.get(&node.node) == Some(&node.name);
     if !member || known || parts.consensus.leader().is_none() {
@@ -88,7 +88,7 @@ async fn tell_name(node: &NodeFile, parts: &Parts) {
 }
 
 /// Records that this coordinator has switched to the new CA. A rotation waits for every coordinator.
-async fn tell_ca(node: &NodeFile, parts: &Parts) {
+async fn confirm_ca(node: &NodeFile, parts: &Parts) {
     let (state, mark) = (parts.replica.state(), parts.authority.ca_mark());
     let Some(credentials) = parts.tls.credentials().filter(|ours| ours.ca() == mark) else { return };
     let key = credentials.certificate().key.as_str();
@@ -111,7 +111,7 @@ fn is_ours(state: &State, node: &NodeFile, key: &str, follower: &CaFollower) -> 
     *number == node.node || of_key.any(|row| row.subject.ends_with(&subject))
 }
 
-async fn renew(home: &DataDir, parts: &Parts) -> Result<()> {
+async fn renew(data_dir: &DataDir, parts: &Parts) -> Result<()> {
     let Some(credentials) = parts.tls.credentials() else { return Ok(()) };
     let certificate = credentials.certificate();
     let follows = || {
@@ -123,19 +123,19 @@ async fn renew(home: &DataDir, parts: &Parts) -> Result<()> {
         return Ok(());
     }
     // A partly replayed log may name CAs that are no longer trusted.
-    parts.consensus.linearizable(FRESH).await?;
+    parts.consensus.linearizable(READ_TIMEOUT).await?;
     if !due() {
         return Ok(());
     }
     // Update trust first: dropping the old CA and accepting the new one must not wait for the renewal.
     parts.tls.trust().replace(&[parts.authority.ca_pem()])?;
     // Every issued certificate stays in the state for a year, so first check that it can be stored.
-    home.store_certificate_again()?;
-    let key = NodeKey::load(&home.path("node.key"))?;
+    data_dir.store_certificate_again()?;
+    let key = NodeKey::load(&data_dir.path("node.key"))?;
     let who = certificate.identity.clone();
     let issued = parts.authority.issue(&key.csr(&who.name)?, &who, &who.to_string()).await?;
-    home.store_certificate(&issued.pem, &issued.ca_pem)?;
-    parts.tls.rotate(home.credentials()?);
+    data_dir.store_certificate(&issued.pem, &issued.ca_pem)?;
+    parts.tls.rotate(data_dir.credentials()?);
     tracing::info!(serial = issued.certificate.serial, "renewed this coordinator's certificate");
     Ok(())
 }
@@ -147,9 +147,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn coordinators_that_could_not_be_stored_are_stored_by_a_later_look() {
+    fn a_failed_write_of_the_member_list_is_retried() {
         let root = std::env::temp_dir().join(format!("muster-renew-{}", std::process::id()));
-        let (home, name) = (DataDir::new(&root), Name::new("h1").expect("a name"));
+        let (data_dir, name) = (DataDir::new(&root), Name::new("h1").expect("a name"));
         let mut node = NodeFile {
             node: 1,
             name: name.clone(),
@@ -161,14 +161,15 @@ mod tests {
             has_log: true,
             incarnation: 1,
         };
-        let other = Known { node: 8, endpoint: "10.0.0.2:7400".to_owned(), key_digest: "k8".to_owned() };
+        let other =
+            KnownCoordinator { node: 8, endpoint: "10.0.0.2:7400".to_owned(), key_digest: "k8".to_owned() };
         let present = vec![other];
-        remember(&home, &mut node, present.clone()).expect_err("there is no directory yet");
+        remember(&data_dir, &mut node, present.clone()).expect_err("there is no directory yet");
         assert_ne!(node.known, present);
-        std::fs::create_dir_all(home.path("identity")).expect("the directory can be made");
-        remember(&home, &mut node, present.clone()).expect("it can be written now");
+        std::fs::create_dir_all(data_dir.path("identity")).expect("the directory can be made");
+        remember(&data_dir, &mut node, present.clone()).expect("it can be written now");
         assert_eq!(node.known, present);
-        assert_eq!(home.node().expect("the file is there").known, present);
+        assert_eq!(data_dir.node().expect("the file is there").known, present);
         std::fs::remove_dir_all(root).expect("the directory is ours");
     }
 }

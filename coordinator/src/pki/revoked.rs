@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn until_the_ca_before_is_forgotten_only_keys_count_that_the_platform_gave_a_certificate() {
+    fn only_known_keys_are_accepted_during_a_rotation() {
         let change = |state: &mut State, what: CommandKind, at: u64| {
             let meta = LogMeta { index: LogIndex(at), at: Timestamp(at) };
             apply(state, &Command::internal(what), meta).unwrap();

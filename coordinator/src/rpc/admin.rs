@@ -29,7 +29,7 @@ const WHY_MAX: usize = 200;
 /// The actor's name in the audit log.
 const ROOT: &str = "root on a coordinator";
 /// Timeout of a request, on both sides of the socket.
-const WITHIN: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -40,7 +40,7 @@ enum AdminRequest {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Answer {
+enum AdminResponse {
     Issued {
         platform: Name,
         certificate_pem: String,
@@ -56,8 +56,8 @@ enum Answer {
 ///
 /// # Errors
 /// The socket cannot be created.
-pub fn bind(home: &DataDir) -> Result<UnixListener> {
-    let path = home.path(SOCKET);
+pub fn bind(data_dir: &DataDir) -> Result<UnixListener> {
+    let path = data_dir.path(SOCKET);
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
         _ => {}
@@ -75,7 +75,7 @@ pub fn serve(listener: UnixListener, parts: &Parts) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             };
-            if let Err(error) = tokio::time::timeout(WITHIN, answer(stream, &parts)).await {
+            if let Err(error) = tokio::time::timeout(TIMEOUT, answer(stream, &parts)).await {
                 tracing::warn!(%error, "an admin socket request timed out");
             }
         }
@@ -91,14 +91,14 @@ async fn answer(mut stream: UnixStream, parts: &Parts) {
         .map_err(anyhow::Error::from)
         .and_then(|_| Ok(serde_json::from_str::<AdminRequest>(&line)?))
     {
-        Ok(wish) => {
-            let done = match wish {
+        Ok(request) => {
+            let done = match request {
                 AdminRequest::Issue { name, role, csr_pem } => issue(&name, role, &csr_pem, parts).await,
                 AdminRequest::Revoke { serial, why } => revoke(serial, why, parts).await,
             };
-            done.unwrap_or_else(|error| Answer::Refused(format!("{error:#}")))
+            done.unwrap_or_else(|error| AdminResponse::Refused(format!("{error:#}")))
         }
-        Err(error) => Answer::Refused(format!("cannot decode the request: {error}")),
+        Err(error) => AdminResponse::Refused(format!("cannot decode the request: {error}")),
     };
     let mut text = serde_json::to_vec(&answer).expect("plain data always has a JSON form");
     text.push(b'\n');
@@ -107,7 +107,7 @@ async fn answer(mut stream: UnixStream, parts: &Parts) {
     }
 }
 
-async fn revoke(serial: String, why: String, parts: &Parts) -> Result<Answer> {
+async fn revoke(serial: String, why: String, parts: &Parts) -> Result<AdminResponse> {
     if why.len() > WHY_MAX {
         bail!("the reason has {} bytes, the limit is {WHY_MAX}", why.len());
     }
@@ -115,10 +115,10 @@ async fn revoke(serial: String, why: String, parts: &Parts) -> Result<Answer> {
         .proposer
         .propose(&Command::from_actor(ROOT, None, CommandKind::RevokeCertificate { serial, why }))
         .await?;
-    Ok(Answer::Revoked)
+    Ok(AdminResponse::Revoked)
 }
 
-async fn issue(name: &Name, role: Role, csr_pem: &str, parts: &Parts) -> Result<Answer> {
+async fn issue(name: &Name, role: Role, csr_pem: &str, parts: &Parts) -> Result<AdminResponse> {
     if !matches!(role, Role::Admin | Role::Operator | Role::Viewer) {
         bail!("an operator's role must be admin, operator or viewer");
     }
@@ -127,7 +127,7 @@ async fn issue(name: &Name, role: Role, csr_pem: &str, parts: &Parts) -> Result<
     let who = Identity { platform: platform.clone(), role, id: name.clone(), name: name.clone() };
     let issued = parts.authority.issue(csr_pem, &who, ROOT).await?;
     let members = parts.consensus.status().members;
-    Ok(Answer::Issued {
+    Ok(AdminResponse::Issued {
         platform,
         certificate_pem: issued.pem,
         ca_pem: issued.ca_pem,
@@ -140,10 +140,11 @@ async fn issue(name: &Name, role: Role, csr_pem: &str, parts: &Parts) -> Result<
 ///
 /// # Errors
 /// No coordinator runs here, it refuses, or the file cannot be written.
-pub async fn ask_issue(home: &DataDir, name: &Name, role: Role, out: &Path) -> Result<()> {
+pub async fn request_issue(data_dir: &DataDir, name: &Name, role: Role, out: &Path) -> Result<()> {
     let key = NodeKey::generate()?;
-    let wish = AdminRequest::Issue { name: name.clone(), role, csr_pem: key.csr(name)? };
-    let Answer::Issued { platform, certificate_pem, ca_pem, endpoints, pins } = ask(home, &wish).await?
+    let request = AdminRequest::Issue { name: name.clone(), role, csr_pem: key.csr(name)? };
+    let AdminResponse::Issued { platform, certificate_pem, ca_pem, endpoints, pins } =
+        send_request(data_dir, &request).await?
     else {
         bail!("unexpected response from the coordinator");
     };
@@ -163,28 +164,30 @@ pub fn serial_of(printed: &str) -> String {
 ///
 /// # Errors
 /// No coordinator runs here, or it refuses.
-pub async fn ask_revoke(home: &DataDir, serial: &str, why: &str) -> Result<()> {
-    ask(home, &AdminRequest::Revoke { serial: serial.to_owned(), why: why.to_owned() }).await.map(drop)
+pub async fn request_revoke(data_dir: &DataDir, serial: &str, why: &str) -> Result<()> {
+    send_request(data_dir, &AdminRequest::Revoke { serial: serial.to_owned(), why: why.to_owned() })
+        .await
+        .map(drop)
 }
 
-async fn ask(home: &DataDir, wish: &AdminRequest) -> Result<Answer> {
-    let path = home.path(SOCKET);
+async fn send_request(data_dir: &DataDir, request: &AdminRequest) -> Result<AdminResponse> {
+    let path = data_dir.path(SOCKET);
     let mut stream = UnixStream::connect(&path).await.with_context(|| {
         format!(
             "no coordinator is listening on {}: start it with `systemctl start muster-coordinator`",
             path.display()
         )
     })?;
-    let mut text = serde_json::to_vec(wish)?;
+    let mut text = serde_json::to_vec(request)?;
     text.push(b'\n');
     stream.write_all(&text).await?;
     let mut line = String::new();
     let mut reader = BufReader::new(stream.take(LINE_MAX));
-    tokio::time::timeout(WITHIN, reader.read_line(&mut line))
+    tokio::time::timeout(TIMEOUT, reader.read_line(&mut line))
         .await
         .context("the coordinator did not respond")??;
     match serde_json::from_str(&line).context("cannot decode the coordinator's response")? {
-        Answer::Refused(why) => bail!("{why}"),
+        AdminResponse::Refused(why) => bail!("{why}"),
         answer => Ok(answer),
     }
 }

@@ -61,7 +61,7 @@ pub struct AgentSessions {
     /// The archives of those transfers.
     pub spool: Spool,
     /// `muster exec` sessions that wait for their agents.
-    pub programs: ExecSessions,
+    pub exec_sessions: ExecSessions,
     /// Tunnels that wait for their agents.
     pub tunnels: TunnelSessions,
     pub clock: SharedClock,
@@ -89,8 +89,9 @@ impl Agents for AgentSessions {
             return Err(Status::invalid_argument(format!("boot: 1 to {BOOT_LEN_MAX} characters")));
         }
         self.parts.quorum.contacted_by(&host, self.clock.monotonic());
-        let at_home = self.replica.state().hosts.get(&host).is_some_and(|row| row.address == address);
-        let run = AgentRun { boot: BootId(hello.boot), address, at_home };
+        let at_registered_address =
+            self.replica.state().hosts.get(&host).is_some_and(|row| row.address == address);
+        let run = AgentRun { boot: BootId(hello.boot), address, at_registered_address };
         let (number, from) = match self.sessions.begin(&host, run, self.clock.monotonic()) {
             Ok(begun) => begun,
             Err(NoSession::NotLeader) => return Ok(Response::new(self.elsewhere())),
@@ -167,7 +168,7 @@ impl Agents for AgentSessions {
             first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first message"))??;
         let number = first.map_or(0, |message| message.request);
         let (to, out) = mpsc::channel(4);
-        if !self.programs.arrived(&host, number, ExecStreams { from, to }) {
+        if !self.exec_sessions.arrived(&host, number, ExecStreams { from, to }) {
             return Err(Status::not_found("no client is waiting for this command any more"));
         }
         Ok(Response::new(Box::pin(ReceiverStream::new(out).map(Ok))))
@@ -198,7 +199,7 @@ impl Agents for AgentSessions {
         let ImageStateRequest { sha256, state, text } = request.into_inner();
         let state: PushState = state.parse().map_err(Status::invalid_argument)?;
         let text: String = text.chars().take(TEXT_LEN_MAX).collect();
-        self.pushes.answered(&host, &sha256, state, &text, self.clock.monotonic());
+        self.pushes.record_state(&host, &sha256, state, &text, self.clock.monotonic());
         Ok(Response::new(ImageStateReply {}))
     }
 }

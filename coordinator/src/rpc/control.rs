@@ -67,7 +67,7 @@ use crate::cluster::quorum;
 use crate::leader::sessions::json;
 use crate::lifecycle::run::Parts;
 use crate::rpc::errors;
-use crate::rpc::validate::{self, judge_with};
+use crate::rpc::validate::{self, validate_spec_with};
 use client::Client;
 use fields::{actor, audited, caller, limited, name};
 
@@ -86,14 +86,14 @@ type Outputs = Pin<Box<dyn Stream<Item = Result<pb::ExecOutput, Status>> + Send>
 pub struct Controls {
     parts: Parts,
     /// Serializes the validation and planning of specs, because a large one takes much CPU time and memory.
-    judging: Mutex<()>,
+    planning: Mutex<()>,
     audit: Arc<dyn Audit>,
 }
 
 impl Controls {
     #[must_use]
     pub const fn new(parts: Parts, audit: Arc<dyn Audit>) -> Self {
-        Self { parts, audit, judging: Mutex::const_new(()) }
+        Self { parts, audit, planning: Mutex::const_new(()) }
     }
 
     /// A linearizable read: the state includes every change acknowledged before the call.
@@ -125,7 +125,7 @@ impl Controls {
     ) -> Result<Response<pb::PlanReply>, Status> {
         limited(&request.yaml)?;
         let pins = pins::read_pins(&*self.read().await?, pins)?;
-        let (spec, plan) = match self.judge_now(&request, false).await? {
+        let (spec, plan) = match self.plan_request(&request, false).await? {
             Ok(judged) => judged,
             Err(found) => return Ok(wrong(&found)),
         };
@@ -138,7 +138,7 @@ impl Controls {
     }
 
     /// Validates and plans a request's file. A caller that cannot apply is `read_only`.
-    async fn judge_now(&self, request: &pb::SpecRequest, read_only: bool) -> Result<Planned, Status> {
+    async fn plan_request(&self, request: &pb::SpecRequest, read_only: bool) -> Result<Planned, Status> {
         let supplied = validate::supplied(&request.catalog)?;
         let read = |state: &State| {
             let present = state.spec().map(AsRef::as_ref);
@@ -148,7 +148,7 @@ impl Controls {
             let supplied = Some(&supplied);
             let options =
                 Options { present, supplied, read_only, upgrading, before_format_4, before_format_5 };
-            judge_with(&request.yaml, &options)
+            validate_spec_with(&request.yaml, &options)
         };
         Ok(self.plan_of(read).await)
     }
@@ -156,7 +156,7 @@ impl Controls {
     /// Plans the spec that `read` returns, against this coordinator's state; the caller has made sure that the state is
     /// current. One spec is planned at a time, and the coordinator's other work continues meanwhile.
     async fn plan_of(&self, read: impl FnOnce(&State) -> Result<Parsed, Vec<Diagnostic>>) -> Planned {
-        let _turn = self.judging.lock().await;
+        let _turn = self.planning.lock().await;
         let state = self.parts.replica.state();
         simulated::in_place(|| {
             let Parsed { spec, places } = read(&state)?;
@@ -225,7 +225,7 @@ impl Control for Controls {
         let request = request.into_inner();
         limited(&request.yaml)?;
         self.read().await?;
-        match self.judge_now(&request, read_only).await? {
+        match self.plan_request(&request, read_only).await? {
             Ok((_, plan)) => Ok(planned(&plan, 0)),
             Err(found) => Ok(wrong(&found)),
         }
@@ -321,7 +321,7 @@ impl Control for Controls {
     }
 
     async fn live_spec(&self, _: Request<pb::LiveSpecRequest>) -> Result<Response<pb::View>, Status> {
-        let (state, _turn) = (self.read().await?, self.judging.lock().await);
+        let (state, _turn) = (self.read().await?, self.planning.lock().await);
         let spec = simulated::in_place(|| muster_core::query::live_spec::view(&state));
         Ok(view(&spec.ok_or_else(|| Status::unavailable("the platform is not ready"))?))
     }
@@ -598,7 +598,7 @@ impl Control for Controls {
 
     async fn revoke(&self, request: Request<pb::RevokeRequest>) -> Result<Response<pb::Revoked>, Status> {
         let (actor, caller) = (actor(&request)?, access::identity(&request)?.clone());
-        self.take_back(actor, &caller, request.into_inner()).await
+        self.revoke_keys(actor, &caller, request.into_inner()).await
     }
 
     async fn coordinators(&self, _: Request<pb::CoordinatorsRequest>) -> Result<Response<pb::View>, Status> {
@@ -622,7 +622,7 @@ impl Control for Controls {
         request: Request<pb::RemoveCoordinatorRequest>,
     ) -> Result<Response<pb::Changed>, Status> {
         let actor = actor(&request)?;
-        self.take_out(actor, request.into_inner()).await
+        self.remove_from_group(actor, request.into_inner()).await
     }
 
     async fn save_snapshot(
@@ -654,7 +654,7 @@ impl Control for Controls {
         request: Request<pb::ReleaseBrakeRequest>,
     ) -> Result<Response<pb::Changed>, Status> {
         let actor = actor(&request)?;
-        self.lift_brake(actor, request.into_inner()).await
+        self.release_hold(actor, request.into_inner()).await
     }
 
     async fn image_layers(
@@ -678,7 +678,7 @@ impl Control for Controls {
         &self,
         request: Request<pb::SendImageRequest>,
     ) -> Result<Response<pb::ImageUpload>, Status> {
-        self.take_part(images::owner(&request)?, request.into_inner()).await
+        self.receive_part(images::owner(&request)?, request.into_inner()).await
     }
 
     async fn image_push(&self, request: Request<pb::ImagePushRequest>) -> Result<Response<pb::View>, Status> {
@@ -749,7 +749,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_caller_that_could_not_be_remembered_is_refused() {
+    fn an_oversized_client_id_is_refused() {
         let from = |length: usize| Some(pb::Caller { client: "c".repeat(length), serial: 7 });
         assert_eq!(caller(from(0)).expect("nobody").map(|one| one.serial), None);
         assert_eq!(caller(from(CLIENT_LEN_MAX)).expect("it is remembered").map(|one| one.serial), Some(7));
@@ -758,7 +758,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_coordinator_is_called_by_all_that_the_list_shows_of_it() {
+    fn a_lost_coordinator_is_resolved_by_endpoint_number_or_name() {
         let one = |id: u64| CoordinatorView {
             id,
             endpoint: format!("h{id}:1"),

@@ -14,16 +14,16 @@ const LIST_LEN_MAX: usize = 5_000;
 
 /// An `InvalidArgument` status with one error per line: as many as fit, then the number omitted.
 #[must_use]
-pub fn mistakes(mut lines: Vec<String>) -> Status {
+pub fn error_list(mut lines: Vec<String>) -> Status {
     let mut length = 0;
     let fits = |line: &&String| {
         length += line.len() + 1;
         length <= LIST_LEN_MAX
     };
-    let told = lines.iter().take_while(fits).count();
-    let more = lines.len() - told;
+    let shown = lines.iter().take_while(fits).count();
+    let more = lines.len() - shown;
     if more > 0 {
-        lines.truncate(told);
+        lines.truncate(shown);
         lines.push(format!("and {more} more"));
     }
     Status::invalid_argument(lines.join("\n"))

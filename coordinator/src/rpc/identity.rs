@@ -179,10 +179,10 @@ pub fn agree(min: u32, max: u32) -> Result<u32, Status> {
     let protocol = max.min(PROTOCOL_MAX);
     if protocol < min.max(PROTOCOL_MIN) {
         let ours = format!("{PROTOCOL_MIN} to {PROTOCOL_MAX}");
-        let remedy = "install versions that are at most one release apart";
+        let hint = "install versions that are at most one release apart";
         return Err(Status::failed_precondition(format!(
             "no common protocol version: this coordinator supports {ours}, the client {min} to {max}; \
-             {remedy}"
+             {hint}"
         )));
     }
     Ok(protocol)
@@ -258,10 +258,10 @@ impl Identities {
     }
 
     /// Rejects a revoked key before the token is consumed, since the node could do nothing after joining.
-    fn refuse_revoked(&self, key: &str, remedy: &str) -> Result<(), Status> {
+    fn refuse_revoked(&self, key: &str, hint: &str) -> Result<(), Status> {
         let state = self.replica.state();
         if state.certificates.values().any(|row| row.key_digest == key && row.revoked.is_some()) {
-            return Err(Status::permission_denied(format!("the key of this host was revoked: {remedy}")));
+            return Err(Status::permission_denied(format!("the key of this host was revoked: {hint}")));
         }
         Ok(())
     }
@@ -359,7 +359,7 @@ impl Identities {
         let endpoint = address.to_string();
         self.refuse_revoked(&key, NEW_COORDINATOR_KEY)?;
         let members = self.consensus.status().members;
-        if let Some(why) = taken(&members, &key, &endpoint) {
+        if let Some(why) = join_conflict(&members, &key, &endpoint) {
             return Err(Status::already_exists(why));
         }
         let known = members.iter().find(|member| member.node.key == key);
@@ -400,7 +400,7 @@ fn is_forgotten(state: &State, old: &PeerCertificate, now: Timestamp) -> bool {
 }
 
 /// Why a coordinator with this key cannot join at this address, if so. A learner may repeat its join.
-fn taken(members: &[Member], key: &str, endpoint: &str) -> Option<String> {
+fn join_conflict(members: &[Member], key: &str, endpoint: &str) -> Option<String> {
     let Some(known) = members.iter().find(|member| member.node.key == key) else {
         let there = members.iter().find(|member| member.node.endpoint == endpoint)?.node.id;
         return Some(format!(
@@ -464,7 +464,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_on_no_list_any_more_does_not_renew_himself() {
+    fn an_expired_operator_with_an_unknown_key_cannot_renew() {
         let shown = |role| PeerCertificate {
             identity: Identity {
                 platform: Name::new("p").unwrap(),
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_asks_again_keeps_its_number_unless_that_was_a_coordinator() {
+    fn only_an_incomplete_join_keeps_its_node_id() {
         let mut state = State::default();
         for (serial, subject, key) in
             [("01", "coordinator/7", "a"), ("02", "coordinator/8", "a"), ("03", "agent/9", "b")]
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn a_join_that_is_said_again_with_another_address_is_told_what_to_do() {
+    fn a_repeated_join_with_another_address_gets_a_hint() {
         let member = |id, key: &str, endpoint: &str, voter| Member {
             node: Node { id, endpoint: endpoint.to_owned(), key: key.to_owned() },
             voter,
@@ -514,15 +514,20 @@ mod tests {
             heard: None,
         };
         let members = [member(1, "a", "h1:1", true), member(7, "b", "h2:1", false)];
-        assert_eq!((taken(&members, "b", "h2:1"), taken(&members, "c", "h3:1")), (None, None));
-        assert!(taken(&members, "c", "h2:1").unwrap().contains("`muster coordinator remove 7` first"));
-        assert!(taken(&members, "a", "h1:1").unwrap().contains("is a voter"));
-        let why = taken(&members, "b", "h3:1").unwrap();
+        assert_eq!(
+            (join_conflict(&members, "b", "h2:1"), join_conflict(&members, "c", "h3:1")),
+            (None, None)
+        );
+        assert!(
+            join_conflict(&members, "c", "h2:1").unwrap().contains("`muster coordinator remove 7` first")
+        );
+        assert!(join_conflict(&members, "a", "h1:1").unwrap().contains("is a voter"));
+        let why = join_conflict(&members, "b", "h3:1").unwrap();
         assert!(why.contains("advertised h2:1") && why.contains("`muster coordinator remove 7`"), "{why}");
     }
 
     #[test]
-    fn a_zone_is_a_short_word_or_not_said() {
+    fn a_zone_is_a_short_label_or_empty() {
         for good in ["", "fsn1", "eu/west-1a"] {
             assert_eq!(checked_zone(good.to_owned()).unwrap(), good);
         }

@@ -20,12 +20,12 @@ const PACE: Duration = Duration::from_millis(500);
 /// Longest entry, in characters.
 const TEXT_MAX: usize = 300;
 /// Minimum time between entries for the same caller and reason.
-const SAME: Duration = Duration::from_secs(3_600);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(3_600);
 /// How long repetitions are counted after an entry.
 const REMEMBERED: Duration = Duration::from_secs(7_200);
 /// The most cases tracked for unauthenticated and for authenticated callers.
-const UNPROVEN_MAX: usize = 50;
-const PROVEN_MAX: usize = 1_000;
+const ANONYMOUS_MAX: usize = 50;
+const AUTHENTICATED_MAX: usize = 1_000;
 
 /// Queues refusals without blocking, and counts those that it drops.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub struct RefusalLog {
 /// Who was refused, and why.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Case {
-    proven: bool,
+    authenticated: bool,
     who: String,
     /// Only for a deployer, each of whose attempts is of interest.
     method: Option<String>,
@@ -61,10 +61,10 @@ enum Verdict {
 }
 
 impl Written {
-    fn judge(&mut self, refusal: &Refusal, now: Instant) -> Verdict {
+    fn classify(&mut self, refusal: &Refusal, now: Instant) -> Verdict {
         let identity = refusal.identity.as_ref();
         let case = Case {
-            proven: identity.is_some(),
+            authenticated: identity.is_some(),
             method: refusal
                 .method
                 .clone()
@@ -74,15 +74,15 @@ impl Written {
         };
         self.0.retain(|_, (at, _)| now.duration_since(*at) < REMEMBERED);
         if let Some((at, since)) = self.0.get_mut(&case) {
-            if now.duration_since(*at) < SAME {
+            if now.duration_since(*at) < REPEAT_INTERVAL {
                 *since += 1;
                 return Verdict::Counted;
             }
             *at = now;
             return Verdict::Write(std::mem::take(since));
         }
-        let most = if case.proven { PROVEN_MAX } else { UNPROVEN_MAX };
-        if self.0.keys().filter(|other| other.proven == case.proven).count() >= most {
+        let most = if case.authenticated { AUTHENTICATED_MAX } else { ANONYMOUS_MAX };
+        if self.0.keys().filter(|other| other.authenticated == case.authenticated).count() >= most {
             return Verdict::Dropped;
         }
         self.0.insert(case, (now, 0));
@@ -110,7 +110,7 @@ impl Audit for RefusalLog {
     fn refused(&self, refusal: &Refusal) {
         tracing::warn!(%refusal, "refused");
         let verdict =
-            self.written.lock().unwrap_or_else(PoisonError::into_inner).judge(refusal, Instant::now());
+            self.written.lock().unwrap_or_else(PoisonError::into_inner).classify(refusal, Instant::now());
         let mut text: String = refusal.to_string().chars().take(TEXT_MAX).collect();
         match verdict {
             Verdict::Write(0) => {}
@@ -154,10 +154,10 @@ mod tests {
     }
 
     #[test]
-    fn the_same_is_written_once_an_hour_with_the_count_since() {
+    fn a_repeated_refusal_is_written_hourly_with_its_count() {
         let (mut written, start) = (Written::default(), Instant::now());
         let mut at = |minutes: u64, reason| {
-            written.judge(&refusal(7, reason), start + Duration::from_secs(60 * minutes))
+            written.classify(&refusal(7, reason), start + Duration::from_secs(60 * minutes))
         };
         assert_eq!(at(0, "revoked"), Verdict::Write(0));
         assert_eq!([at(1, "revoked"), at(59, "revoked")], [Verdict::Counted, Verdict::Counted]);
@@ -167,12 +167,12 @@ mod tests {
     }
 
     #[test]
-    fn strangers_cannot_fill_the_log_nor_keep_others_out_of_it() {
+    fn anonymous_callers_cannot_fill_the_log_or_crowd_out_others() {
         let (mut written, now) = (Written::default(), Instant::now());
-        let fresh = (0..=u8::MAX).map(|last| written.judge(&refusal(last, "no"), now));
-        assert_eq!(fresh.filter(|verdict| *verdict == Verdict::Write(0)).count(), UNPROVEN_MAX);
+        let fresh = (0..=u8::MAX).map(|last| written.classify(&refusal(last, "no"), now));
+        assert_eq!(fresh.filter(|verdict| *verdict == Verdict::Write(0)).count(), ANONYMOUS_MAX);
         let identity = Identity::from_uri("muster://shop/agent/0123456789abcdef", "h3").unwrap();
         let known = Refusal { identity: Some(identity), ..refusal(1, "no") };
-        assert_eq!(written.judge(&known, now), Verdict::Write(0));
+        assert_eq!(written.classify(&known, now), Verdict::Write(0));
     }
 }

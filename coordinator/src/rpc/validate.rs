@@ -17,15 +17,15 @@ use tonic::Status;
 ///
 /// # Errors
 /// At least one diagnostic, in file order.
-pub fn judge(yaml: &str) -> Result<Parsed, Vec<Diagnostic>> {
-    judge_with(yaml, &Options::default())
+pub fn validate_spec(yaml: &str) -> Result<Parsed, Vec<Diagnostic>> {
+    validate_spec_with(yaml, &Options::default())
 }
 
-/// Like [`judge`], for an existing platform or with the operator's manifests.
+/// Like [`validate_spec`], for an existing platform or with the operator's manifests.
 ///
 /// # Errors
 /// At least one diagnostic.
-pub fn judge_with(yaml: &str, options: &Options<'_>) -> Result<Parsed, Vec<Diagnostic>> {
+pub fn validate_spec_with(yaml: &str, options: &Options<'_>) -> Result<Parsed, Vec<Diagnostic>> {
     check(spec_file::parse_with(yaml, options)?, options)
 }
 
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn only_kinds_that_can_be_written_are_suggested() {
-        let found = judge("muster: 1\nplatform: p\nservices:\n  a: {kind: zzzzzzzz}\n").unwrap_err();
+        let found = validate_spec("muster: 1\nplatform: p\nservices:\n  a: {kind: zzzzzzzz}\n").unwrap_err();
         let listed = found[0].help.strip_prefix("known kinds: ").unwrap_or_else(|| panic!("{found:?}"));
         let listed: Vec<&str> = listed.split(", ").collect();
         let own = ["app", "gateway", "mariadb", "nats", "postgres", "redis", "s3"];

@@ -41,7 +41,7 @@ struct Tables {
     /// Spans that only this coordinator has, with their program.
     own: VecDeque<(&'static str, Span)>,
     /// What each agent was told last, and in which session.
-    told: BTreeMap<HostId, (u64, Parents)>,
+    sent: BTreeMap<HostId, (u64, Parents)>,
 }
 
 impl Traces {
@@ -73,15 +73,15 @@ pub fn tell_agents(parts: &Parts) {
     let mut tables = parts.traces.tables();
     let state = tables.follow(parts);
     let mut parents = tables.tracker.parents(&state);
-    if !traces::is_wanted(&state) && tables.told.is_empty() {
+    if !traces::is_wanted(&state) && tables.sent.is_empty() {
         return;
     }
-    let before = std::mem::take(&mut tables.told);
+    let before = std::mem::take(&mut tables.sent);
     for (host, session) in parts.sessions.views() {
         let now = (session.number, parents.remove(&host).unwrap_or_default());
         // A new session is told even an empty list, because its agent may still have that of the previous leader.
         if before.get(&host) == Some(&now) || parts.sessions.send(&host, message(&now.1)) {
-            tables.told.extend(traces::is_wanted(&state).then_some((host, now)));
+            tables.sent.extend(traces::is_wanted(&state).then_some((host, now)));
         }
     }
 }

@@ -97,7 +97,7 @@ fn the_table_has_a_row_for_every_rpc_and_none_besides() {
 }
 
 #[test]
-fn every_cell_of_role_and_rpc_is_as_written() {
+fn every_role_has_the_expected_access_to_every_rpc() {
     let access = access(&[]);
     let mut cells = BTreeMap::new();
     for method in methods(muster_proto::DESCRIPTORS).unwrap() {
@@ -140,7 +140,7 @@ fn an_expired_certificate_may_only_be_renewed_and_a_pinned_one_may_vote() {
 }
 
 #[test]
-fn a_revoked_certificate_may_nothing() {
+fn a_revoked_certificate_is_denied_everything() {
     let access = access(&[]);
     for method in methods(muster_proto::DESCRIPTORS).unwrap() {
         for role in Role::ALL {

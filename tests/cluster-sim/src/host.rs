@@ -30,7 +30,7 @@ use tokio::time::sleep;
 /// The only image available.
 pub const IMAGE: &str = "web:1";
 /// The delay between attempts to join.
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 pub struct Host {
     name: String,
@@ -40,9 +40,9 @@ pub struct Host {
     pub engine: Arc<Fake>,
 }
 
-struct Fine;
+struct NoopNetwork;
 
-impl NetworkKeeper for Fine {
+impl NetworkKeeper for NoopNetwork {
     fn ensure<'a>(&'a mut self, _: &'a HostNetwork, _: &'a [Ipv4Addr]) -> BoxFuture<'a, Vec<Problem>> {
         async { Vec::new() }.boxed()
     }
@@ -72,7 +72,7 @@ impl Host {
                 Ok(()) => break,
                 Err(error) => tracing::warn!(error = format!("{error:#}"), "not joined yet"),
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
         let (state, clock) = (self.dir.join("state"), SystemClock::shared());
         let dir = IdentityDir::new(&state);
@@ -94,14 +94,14 @@ impl Host {
         let group = TaskGroup::new();
         let same = || Arc::clone(&shared);
         group.spawn("worker", OnError::Shutdown, worker::run(same(), group.clone()));
-        group.spawn("network", OnError::Shutdown, keep_network(same(), Box::new(Fine), group.clone()));
+        group.spawn("network", OnError::Shutdown, keep_network(same(), Box::new(NoopNetwork), group.clone()));
         group.spawn("session", OnError::Shutdown, session::run(same(), link, group.clone()));
         group.token().cancelled().await;
         anyhow::bail!("a task of the agent on {} has stopped", self.name)
     }
 
     async fn join(&self, operator: &Operator) -> anyhow::Result<()> {
-        let wish = JoinOptions {
+        let options = JoinOptions {
             coordinators: operator.context.endpoints.clone(),
             token: operator.token("host", 0).await?,
             name: Some(self.name.clone()),
@@ -110,6 +110,6 @@ impl Host {
             labels: BTreeMap::new(),
             adopt: false,
         };
-        enroll::join(&self.dir.join("state"), wish).await.map(drop)
+        enroll::join(&self.dir.join("state"), options).await.map(drop)
     }
 }

@@ -90,23 +90,23 @@ fn run(seed: u64, plant: Option<Plant>) -> (bool, String) {
     let output = command.output().expect("this program can be started again");
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     // A panic is reported on standard error.
-    let said =
+    let summary =
         if out.is_empty() { err.lines().take(3).collect::<Vec<_>>().join(" ") } else { out.into_owned() };
-    (output.status.success(), said.trim_end().to_owned())
+    (output.status.success(), summary.trim_end().to_owned())
 }
 
 fn check(seed: u64, arguments: &Arguments) -> Result<String, String> {
-    let (good, said) = run(seed, arguments.plant);
+    let (good, summary) = run(seed, arguments.plant);
     if !good {
-        return Err(said);
+        return Err(summary);
     }
     if arguments.twice {
         let (_, again) = run(seed, arguments.plant);
-        if said != again {
-            return Err(format!("{seed}: two runs of the same seed differ: {said} | {again}"));
+        if summary != again {
+            return Err(format!("{seed}: two runs of the same seed differ: {summary} | {again}"));
         }
     }
-    Ok(said)
+    Ok(summary)
 }
 
 /// Runs a range of seeds in child processes, on all cores.
@@ -120,9 +120,9 @@ fn many((from, to): (u64, u64), arguments: &Arguments) -> ExitCode {
                 return;
             }
             match check(seed, arguments) {
-                Ok(said) => println!("{said}"),
-                Err(said) => {
-                    println!("{said}");
+                Ok(summary) => println!("{summary}"),
+                Err(summary) => {
+                    println!("{summary}");
                     failures.lock().expect("no worker panics").push(seed);
                 }
             }

@@ -23,7 +23,7 @@ use crate::sim_disk::SimDisk;
 const HANDOVER: Duration = Duration::from_secs(3);
 
 /// The delay between attempts to join.
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// The trial's handle to a coordinator, which outlives its restarts.
 pub struct Member {
@@ -59,15 +59,15 @@ impl Member {
     ///
     /// # Errors
     /// A file cannot be written.
-    pub fn found(&self) -> anyhow::Result<()> {
-        let wish = Init {
+    pub fn init_platform(&self) -> anyhow::Result<()> {
+        let options = Init {
             platform: Name::new("shop")?,
             name: Name::new(&self.name)?,
             advertise: self.address,
             timings: "vps".to_owned(),
             context: self.context.clone(),
         };
-        init::init(&DataDir::new(&self.dir), &wish)
+        init::init(&DataDir::new(&self.dir), &options)
     }
 
     /// A client of this coordinator with the first administrator's context.
@@ -123,19 +123,19 @@ impl Member {
     }
 
     async fn serve(&self, others: &[Arc<Self>]) -> anyhow::Result<()> {
-        let home = DataDir::new(&self.dir);
+        let data_dir = DataDir::new(&self.dir);
         let end = self.end.notified();
-        while !home.is_joined() {
+        while !data_dir.is_joined() {
             for other in others {
-                if let Err(error) = self.join(&home, other).await {
+                if let Err(error) = self.join(&data_dir, other).await {
                     tracing::warn!(error = format!("{error:#}"), "not joined yet");
-                    sleep(AGAIN).await;
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }
-        let _lock = home.lock()?;
+        let _lock = data_dir.lock()?;
         let snapshots = Schedule { every: Duration::from_secs(3600), keep: 0 };
-        let wish = RunOptions { listen: None, advertise: None, snapshots };
+        let options = RunOptions { listen: None, advertise: None, snapshots };
         // Snapshot often, so that a coordinator that was offline must catch up from a snapshot.
         let policy = SnapshotPolicy {
             entries: 60,
@@ -144,10 +144,10 @@ impl Member {
             ..SnapshotPolicy::default()
         };
         let disk = self.log();
-        let parts = run::start(&home, &wish, |_| Ok((Arc::new(disk), policy))).await?;
+        let parts = run::start(&data_dir, &options, |_| Ok((Arc::new(disk), policy))).await?;
         *lock(&self.parts) = Some(parts.clone());
         tokio::select! {
-            failure = run::failed(&home, &parts) => Err(failure),
+            failure = run::failed(&data_dir, &parts) => Err(failure),
             () = end => {
                 parts.consensus.shutdown(HANDOVER).await;
                 Ok(parts.tasks.drain(HANDOVER).await?)
@@ -155,18 +155,18 @@ impl Member {
         }
     }
 
-    async fn join(&self, home: &DataDir, other: &Self) -> anyhow::Result<()> {
-        if home.is_joined() {
+    async fn join(&self, data_dir: &DataDir, other: &Self) -> anyhow::Result<()> {
+        if data_dir.is_joined() {
             return Ok(());
         }
         let token = other.operator().token("coordinator", 0).await?;
-        let wish = Join {
+        let options = Join {
             coordinators: vec![other.address.to_string()],
             token,
             name: Name::new(&self.name)?,
             advertise: self.address,
             timings: "vps".to_owned(),
         };
-        init::join(home, &wish).await
+        init::join(data_dir, &options).await
     }
 }

@@ -30,7 +30,7 @@ impl Oracle {
     ///
     /// # Errors
     /// An invariant is violated.
-    pub fn look(&mut self, who: usize, parts: &Parts) -> Result<Option<String>, String> {
+    pub fn observe(&mut self, who: usize, parts: &Parts) -> Result<Option<String>, String> {
         let leadership = *parts.consensus.watch_leadership().borrow();
         let applied = *parts.consensus.watch_applied().borrow();
         let now = (leadership.leader, leadership.term, applied);

@@ -27,7 +27,7 @@ impl Plant {
     ///
     /// # Errors
     /// The disk contains no log.
-    pub fn spoil(self, disk: &SimDisk) -> io::Result<()> {
+    pub fn corrupt(self, disk: &SimDisk) -> io::Result<()> {
         match self {
             Self::SkippedSync => disk.skip_syncs(),
             Self::CutTail => cut_tail(disk, |lengths| lengths.len().min(3))?,

@@ -11,7 +11,7 @@ use muster_cluster_tests::operator::Operator;
 use muster_consensus::Status;
 use turmoil::Sim;
 
-use crate::fault::{Fault, What};
+use crate::fault::{Fault, FaultKind};
 use crate::member::Member;
 use crate::network::{EPOCH_MS, Network};
 use crate::oracle::Oracle;
@@ -22,7 +22,7 @@ const PORT: u16 = 7400;
 /// The maximum packet latency.
 const LATENCY: Duration = Duration::from_millis(12);
 
-type Ways = BTreeSet<(IpAddr, IpAddr)>;
+type Links = BTreeSet<(IpAddr, IpAddr)>;
 
 /// Whether a client has ended.
 pub type Ended = Box<dyn Fn() -> bool>;
@@ -38,8 +38,8 @@ pub struct Platform {
     clients: Vec<IpAddr>,
     pub oracle: Oracle,
     faults: Vec<Fault>,
-    cut: Ways,
-    held: Ways,
+    cut: Links,
+    held: Links,
     plant: Option<Plant>,
     trace: DefaultHasher,
     verbose: bool,
@@ -65,8 +65,8 @@ impl Platform {
             clients: Vec::new(),
             oracle: Oracle::default(),
             faults: Vec::new(),
-            cut: Ways::new(),
-            held: Ways::new(),
+            cut: Links::new(),
+            held: Links::new(),
             plant,
             trace: DefaultHasher::new(),
             verbose,
@@ -104,7 +104,7 @@ impl Platform {
         let host = IpAddr::from(Ipv4Addr::new(10, 0, 0, number));
         let member = Member::new(&format!("c{number}"), SocketAddr::new(host, PORT), &self.folder);
         if others.is_empty() {
-            member.found().expect("a new directory can be written");
+            member.init_platform().expect("a new directory can be written");
         }
         let (member, network) = (Arc::new(member), self.network.clone());
         self.coordinators.push(host);
@@ -176,10 +176,10 @@ impl Platform {
         &mut self,
         what: &str,
         within: Duration,
-        is_so: impl Fn(&Self) -> bool,
+        condition: impl Fn(&Self) -> bool,
     ) -> Result<(), String> {
         let end = self.now() + within;
-        while !is_so(self) {
+        while !condition(self) {
             if self.now() > end {
                 return Err(format!("{what}: not within {within:?}"));
             }
@@ -197,7 +197,7 @@ impl Platform {
         for at in 0..self.members.len() {
             match self.members[at].parts() {
                 Some(parts) => {
-                    if let Some(change) = self.oracle.look(at, &parts)? {
+                    if let Some(change) = self.oracle.observe(at, &parts)? {
                         self.note(&change);
                     }
                 }
@@ -224,21 +224,25 @@ impl Platform {
         // Cut the links first, because a host that loses power does not close its connections.
         self.relink();
         for host in fault.hosts.iter().copied().filter(|_| fault.stops()) {
-            if fault.what == What::Ended {
+            if fault.what == FaultKind::Ended {
                 self.members[host].end();
                 continue;
             }
             let disk = self.members[host].log();
-            self.members[host].stopped(if fault.what == What::Dark { self.found_later(&disk) } else { disk });
+            self.members[host].stopped(if fault.what == FaultKind::PowerLoss {
+                self.disk_after_power_loss(&disk)
+            } else {
+                disk
+            });
             self.sim.crash(self.coordinators[host]);
         }
         true
     }
 
-    fn found_later(&self, disk: &SimDisk) -> SimDisk {
+    fn disk_after_power_loss(&self, disk: &SimDisk) -> SimDisk {
         let found = disk.after_power_cut();
         if let Some(plant) = self.plant {
-            plant.spoil(&found).expect("it is the disk of a log");
+            plant.corrupt(&found).expect("it is the disk of a log");
         }
         found
     }
@@ -264,7 +268,7 @@ impl Platform {
 
     /// Applies the active faults to the links, disks and clocks.
     fn relink(&mut self) {
-        let (mut cut, mut held) = (Ways::new(), Ways::new());
+        let (mut cut, mut held) = (Links::new(), Links::new());
         for fault in &self.faults {
             fault.cut(&self.coordinators, &self.clients, &mut cut);
             fault.hold(&self.coordinators, &mut held);
@@ -278,12 +282,12 @@ impl Platform {
         (self.cut, self.held) = (cut, held);
         let host = |fault: &Fault| self.coordinators[fault.hosts[0]];
         let slow = self.faults.iter().filter_map(|fault| match fault.what {
-            What::Slow(ms) => Some((host(fault), ms)),
+            FaultKind::Slow(ms) => Some((host(fault), ms)),
             _ => None,
         });
         self.network.set_slow(slow.collect());
         let clocks = self.faults.iter().filter_map(|fault| match fault.what {
-            What::Clock(ms) => Some((host(fault), ms)),
+            FaultKind::Clock(ms) => Some((host(fault), ms)),
             _ => None,
         });
         self.network.set_clocks(clocks.collect());

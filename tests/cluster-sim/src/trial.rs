@@ -22,7 +22,7 @@ use crate::network::Network;
 use crate::plant::Plant;
 use crate::platform::{Ended, Platform};
 
-const VOTES: usize = 3;
+const VOTERS: usize = 3;
 const CLIENTS: usize = 4;
 const HOSTS: usize = 2;
 /// The network of [`service`].
@@ -30,11 +30,11 @@ const NETWORK: &str = "  web: {subnet: 172.29.0.0/24}\n";
 /// The time allowed for the platform to form, and to recover.
 const SOON: Duration = Duration::from_secs(40);
 /// How long faults are injected.
-const UNSAFE: Duration = Duration::from_secs(30);
+const FAULT_PERIOD: Duration = Duration::from_secs(30);
 /// How long clients continue after that.
-const CALM: Duration = Duration::from_secs(5);
+const QUIET_PERIOD: Duration = Duration::from_secs(5);
 /// The delay between attempts to remove a coordinator.
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// Statistics of a trial that passed.
 #[derive(Debug)]
@@ -92,7 +92,7 @@ impl Trial {
         let mut random = Random::new(seed ^ 0xfa17);
         let replacement = (random.below(2) == 0).then(|| Replacement {
             at: Duration::from_millis(1_000 + random.below(20_000)),
-            old: usize::try_from(random.below(VOTES as u64)).unwrap_or_default(),
+            old: usize::try_from(random.below(VOTERS as u64)).unwrap_or_default(),
             out: None,
         });
         let platform = Platform::new(seed, network, folder, plant, verbose);
@@ -103,7 +103,7 @@ impl Trial {
             Arc::new(Register::new(seed, History::timed(clock)).beside(NETWORK, &service(folder)?));
         let hosts = trial.hosts(folder)?;
         let clients = trial.clients(&register)?;
-        let faults = trial.endanger()?;
+        let faults = trial.inject_faults()?;
         trial.calm()?;
         register.end();
         trial.platform.until("the last responses", SOON, |_| clients.iter().all(|ended| ended()))?;
@@ -111,7 +111,7 @@ impl Trial {
         trial.containers(&hosts).map_err(|wrong| format!("{wrong}\n{}", trial.platform.history()))?;
         let history = register.history.lines();
         trial.platform.note(&format!("client history:\n{history}"));
-        let operations = register.judge()?;
+        let operations = register.verify()?;
         let Self { platform, replacement, .. } = trial;
         let (leaders, replaced) = (platform.oracle.leaders(), replacement.is_some());
         Ok(Outcome { operations, faults, leaders, replaced, trace: platform.trace() })
@@ -119,12 +119,12 @@ impl Trial {
 
     /// Starts the coordinators one at a time, so that each joins a stable group.
     fn form(&mut self) -> Result<(), String> {
-        for at in 0..VOTES {
+        for at in 0..VOTERS {
             self.platform.start_next();
             self.platform.until("a coordinator has joined", SOON, |platform| platform.group().0 > at)?;
         }
         // Learners are promoted in pairs.
-        self.platform.until("every coordinator is a voter", SOON, |platform| platform.group().1 == VOTES)
+        self.platform.until("every coordinator is a voter", SOON, |platform| platform.group().1 == VOTERS)
     }
 
     /// Two hosts with an agent each, for the whole trial.
@@ -168,8 +168,8 @@ impl Trial {
     }
 
     /// Injects faults, at most two at a time, and then ends them all. Returns their number.
-    fn endanger(&mut self) -> Result<usize, String> {
-        let (end, mut next, mut count) = (self.platform.now() + UNSAFE, self.platform.now(), 0);
+    fn inject_faults(&mut self) -> Result<usize, String> {
+        let (end, mut next, mut count) = (self.platform.now() + FAULT_PERIOD, self.platform.now(), 0);
         let mut leaders = self.platform.oracle.leaders();
         while self.platform.now() < end {
             let now = self.platform.now();
@@ -188,7 +188,7 @@ impl Trial {
             self.replace();
             self.platform.step()?;
             if self.replacement.is_none() {
-                self.platform.oracle.votes(VOTES)?;
+                self.platform.oracle.votes(VOTERS)?;
             }
         }
         self.platform.end_faults(Duration::MAX);
@@ -200,12 +200,12 @@ impl Trial {
     fn replace(&mut self) {
         let Some(replacement) = &mut self.replacement else { return };
         let platform = &mut self.platform;
-        if platform.members.len() == VOTES {
+        if platform.members.len() == VOTERS {
             if platform.now() >= replacement.at {
                 platform.note("another coordinator joins");
                 platform.start_next();
             }
-        } else if replacement.out.is_none() && platform.members[VOTES].is_joined() {
+        } else if replacement.out.is_none() && platform.members[VOTERS].is_joined() {
             let name = platform.members[replacement.old].name.clone();
             platform.note(&format!("removing {name}"));
             replacement.out = Some(platform.client(async move |operators: &[Operator]| {
@@ -213,7 +213,7 @@ impl Trial {
                     match operator.remove_coordinator(&name).await {
                         // An earlier attempt succeeded, but its response was lost.
                         Err(status) if status.code() == Code::NotFound => return,
-                        Err(_) => sleep(AGAIN).await,
+                        Err(_) => sleep(RETRY_DELAY).await,
                         Ok(()) => return,
                     }
                 }
@@ -223,7 +223,7 @@ impl Trial {
 
     /// Runs the clients without faults, and completes the replacement.
     fn calm(&mut self) -> Result<(), String> {
-        let end = self.platform.now() + CALM;
+        let end = self.platform.now() + QUIET_PERIOD;
         let late = self.platform.now() + SOON;
         let is_out =
             |trial: &Self| trial.replacement.as_ref().is_none_or(|r| r.out.as_ref().is_some_and(|out| out()));
@@ -240,7 +240,7 @@ impl Trial {
             })?;
         }
         self.platform
-            .until("every coordinator is a voter", SOON, |platform| platform.group() == (VOTES, VOTES))
+            .until("every coordinator is a voter", SOON, |platform| platform.group() == (VOTERS, VOTERS))
     }
 
     /// Checks that the coordinators' faults affected no container: each was created and started exactly once.
@@ -273,7 +273,7 @@ impl Trial {
         self.platform.until("the same state everywhere", SOON, |platform| {
             let states =
                 platform.members.iter().filter_map(|member| Some(member.parts()?.replica.state().index.0));
-            states.filter(|index| *index >= furthest).count() == VOTES
+            states.filter(|index| *index >= furthest).count() == VOTERS
         })
     }
 }

@@ -10,7 +10,7 @@ fn trial(arguments: &[&str]) -> (bool, String) {
 }
 
 #[test]
-fn each_planted_bug_of_a_log_is_caught() {
+fn each_injected_storage_bug_is_detected() {
     // About every second seed catches one.
     for (bug, says) in [
         ("skipped-sync", "corrupt different forgotten"),
@@ -28,7 +28,7 @@ fn each_planted_bug_of_a_log_is_caught() {
 }
 
 #[test]
-fn a_range_without_seeds_is_no_success() {
+fn an_empty_seed_range_fails() {
     for range in ["20..0", "5..5"] {
         let (good, said) = trial(&["--seeds", range]);
         assert!(!good && said.is_empty(), "{range}: {said}");
@@ -36,7 +36,7 @@ fn a_range_without_seeds_is_no_success() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_course_of_events() {
+fn the_same_seed_gives_the_same_trace() {
     let [first, again, other] = ["7", "7", "8"].map(|seed| trial(&["--trace", "--seed", seed]));
     assert!(first.0 && other.0, "{first:?}");
     assert_eq!(first, again);

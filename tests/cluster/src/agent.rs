@@ -28,7 +28,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use crate::operator::ANSWER;
+use crate::operator::RPC_TIMEOUT;
 
 pub struct Agent {
     pub key: NodeKey,
@@ -70,7 +70,7 @@ pub fn join_request(token: &str, key: &NodeKey, name: &str) -> JoinRequest {
 ///
 /// # Panics
 /// The token is malformed.
-pub async fn ask_to_join(
+pub async fn request_join(
     at: SocketAddr,
     token: &str,
     key: &NodeKey,
@@ -94,7 +94,7 @@ pub async fn send_join(
     name: &str,
 ) -> Result<JoinReply, Status> {
     let request = join_request(token, key, name);
-    Ok(within(ANSWER, IdentityClient::new(channel).join(request)).await?.into_inner())
+    Ok(within(RPC_TIMEOUT, IdentityClient::new(channel).join(request)).await?.into_inner())
 }
 
 impl Agent {
@@ -124,7 +124,7 @@ impl Agent {
         name: &str,
         clock: &SharedClock,
     ) -> Result<Self, Status> {
-        let joined = ask_to_join(at, token, &key, name, clock).await?;
+        let joined = request_join(at, token, &key, name, clock).await?;
         Ok(Self { key, name: Name::new(name).expect("a name"), joined, clock: Arc::clone(clock) })
     }
 
@@ -154,7 +154,7 @@ impl Agent {
     pub async fn renew(&mut self, at: SocketAddr, key: &NodeKey) -> Result<(), Status> {
         let request = RenewRequest { csr_pem: key.csr(&self.name).expect("a request can be signed") };
         let mut identity = IdentityClient::new(self.channel(at));
-        let reply = within(ANSWER, identity.renew(request)).await?.into_inner();
+        let reply = within(RPC_TIMEOUT, identity.renew(request)).await?.into_inner();
         (self.joined.certificate_pem, self.joined.ca_pem) = (reply.certificate_pem, reply.ca_pem);
         Ok(())
     }
@@ -171,10 +171,11 @@ impl Agent {
             boot: boot.to_owned(),
             ..AgentHello::default()
         };
-        drop(out.try_send(said(from_agent::Message::Hello(hello))));
+        drop(out.try_send(envelope(from_agent::Message::Hello(hello))));
         let mut client = AgentsClient::new(self.channel(at));
-        let mut inbound = within(ANSWER, client.session(ReceiverStream::new(outbound))).await?.into_inner();
-        match within(ANSWER, inbound.message()).await?.and_then(|message| message.message) {
+        let mut inbound =
+            within(RPC_TIMEOUT, client.session(ReceiverStream::new(outbound))).await?.into_inner();
+        match within(RPC_TIMEOUT, inbound.message()).await?.and_then(|message| message.message) {
             Some(to_agent::Message::Welcome(_)) => Ok(Session::run(boot, out, inbound)),
             other => Err(Status::unavailable(format!("no welcome: {other:?}"))),
         }
@@ -182,13 +183,13 @@ impl Agent {
 }
 
 #[must_use]
-pub const fn said(message: from_agent::Message) -> FromAgent {
+pub const fn envelope(message: from_agent::Message) -> FromAgent {
     FromAgent { message: Some(message) }
 }
 
 /// What a session has received so far.
 #[derive(Debug, Clone, Default)]
-pub struct Heard {
+pub struct Received {
     /// The number of acknowledged heartbeats.
     pub acks: u64,
     /// The fingerprint of the leader's CA bundle.
@@ -210,7 +211,7 @@ pub struct Session {
     boot: String,
     out: mpsc::Sender<FromAgent>,
     ca: watch::Sender<String>,
-    heard: watch::Receiver<Heard>,
+    heard: watch::Receiver<Received>,
     tasks: TaskGroup,
 }
 
@@ -222,7 +223,7 @@ impl Drop for Session {
 
 impl Session {
     fn run(boot: &str, out: mpsc::Sender<FromAgent>, inbound: Streaming<ToAgent>) -> Self {
-        let (tell, heard) = watch::channel(Heard::default());
+        let (tell, heard) = watch::channel(Received::default());
         let tasks = TaskGroup::new();
         let stop = tasks.token();
         tasks.spawn("listen", OnError::Log, async move {
@@ -239,7 +240,7 @@ impl Session {
     }
 
     #[must_use]
-    pub fn heard(&self) -> Heard {
+    pub fn heard(&self) -> Received {
         self.heard.borrow().clone()
     }
 
@@ -250,7 +251,7 @@ impl Session {
 
     /// Sends a message. Returns `false` if the session has ended.
     pub async fn send(&self, message: from_agent::Message) -> bool {
-        self.out.send(said(message)).await.is_ok()
+        self.out.send(envelope(message)).await.is_ok()
     }
 
     /// Reports a host of 4 cores and 8 GiB with these members.
@@ -303,14 +304,14 @@ impl Session {
 async fn beat(out: mpsc::Sender<FromAgent>, ca: watch::Receiver<String>) {
     for sequence in 1.. {
         let beat = Beat { sequence, ca: ca.borrow().clone(), ..Beat::default() };
-        if out.send(said(from_agent::Message::Beat(beat))).await.is_err() {
+        if out.send(envelope(from_agent::Message::Beat(beat))).await.is_err() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
 }
 
-async fn listen(mut inbound: Streaming<ToAgent>, tell: watch::Sender<Heard>) {
+async fn listen(mut inbound: Streaming<ToAgent>, tell: watch::Sender<Received>) {
     let why = loop {
         match inbound.message().await {
             Ok(Some(ToAgent { message: Some(to_agent::Message::Ack(ack)) })) => {

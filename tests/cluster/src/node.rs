@@ -12,7 +12,7 @@ use tokio::process::{Child, Command};
 use crate::programs;
 
 /// The time within which a process must exit.
-const ONCE: Duration = Duration::from_secs(40);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The exit status and output of a process.
 #[derive(Debug)]
@@ -145,7 +145,7 @@ impl Node {
         rustix::process::kill_process(self.process_id(), rustix::process::Signal::TERM)
             .expect("our own child can be asked to end");
         let mut process = self.process.take().expect("it runs");
-        let ended = tokio::time::timeout(ONCE, process.wait()).await;
+        let ended = tokio::time::timeout(EXIT_TIMEOUT, process.wait()).await;
         ended.expect("it ends when asked to").expect("our own child can be waited for")
     }
 
@@ -155,13 +155,13 @@ impl Node {
     /// It is not running, or does not exit in time.
     pub async fn ended(&mut self) -> Option<i32> {
         let mut process = self.process.take().expect("it runs");
-        let ended = tokio::time::timeout(ONCE, process.wait()).await;
+        let ended = tokio::time::timeout(EXIT_TIMEOUT, process.wait()).await;
         ended.expect("it ends by itself").expect("our own child can be waited for").code()
     }
 
     /// The output of all its runs so far.
     #[must_use]
-    pub fn said(&self) -> String {
+    pub fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
@@ -206,7 +206,7 @@ fn with_faketime(command: &mut Command) -> &mut Command {
 
 /// Runs a command to completion.
 pub async fn finish(mut command: Command) -> Ended {
-    let output = tokio::time::timeout(ONCE, command.output()).await;
+    let output = tokio::time::timeout(EXIT_TIMEOUT, command.output()).await;
     let output = output.expect("the program ends by itself").expect("the program can be started");
     Ended {
         ok: output.status.success(),

@@ -21,7 +21,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 /// Timeout of one RPC.
-pub const ANSWER: Duration = Duration::from_secs(10);
+pub const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct Operator {
     pub context: Context,
@@ -60,7 +60,7 @@ impl Operator {
     /// # Panics
     /// The response cannot be decoded.
     pub async fn status(&self) -> Result<PlatformView, Status> {
-        let reply = within(ANSWER, self.control().status(pb::StatusRequest::default())).await?;
+        let reply = within(RPC_TIMEOUT, self.control().status(pb::StatusRequest::default())).await?;
         Ok(serde_json::from_slice(&reply.into_inner().json).expect("a platform"))
     }
 
@@ -72,7 +72,7 @@ impl Operator {
     /// # Panics
     /// An entry cannot be decoded.
     pub async fn audit(&self) -> Result<Vec<String>, Status> {
-        let stream = within(ANSWER, self.control().audit(pb::EventsRequest::default())).await?;
+        let stream = within(RPC_TIMEOUT, self.control().audit(pb::EventsRequest::default())).await?;
         let views: Vec<pb::View> = stream.into_inner().collect::<Result<_, _>>().await?;
         let entry = |view: &pb::View| serde_json::from_slice::<AuditView>(&view.json).expect("an entry");
         Ok(views.iter().map(entry).map(|entry| format!("{}: {}", entry.actor, entry.action)).collect())
@@ -97,7 +97,7 @@ impl Operator {
         life_seconds: u32,
     ) -> Result<String, Status> {
         let request = pb::CreateTokenRequest { caller, role: role.to_owned(), life_seconds };
-        Ok(within(ANSWER, self.control().create_token(request)).await?.into_inner().token)
+        Ok(within(RPC_TIMEOUT, self.control().create_token(request)).await?.into_inner().token)
     }
 
     /// Applies a spec, with `caller` as the request ID. Returns the log index, or 0 if the spec is invalid or refused.
@@ -106,7 +106,7 @@ impl Operator {
     /// The RPC fails; `Aborted` if `at` is not 0 and the spec has changed since that index.
     pub async fn apply(&self, caller: Option<pb::Caller>, yaml: String, at: u64) -> Result<u64, Status> {
         let request = pb::SpecRequest { caller, yaml, at, ..Default::default() };
-        Ok(within(ANSWER, self.control().apply(request)).await?.into_inner().index)
+        Ok(within(RPC_TIMEOUT, self.control().apply(request)).await?.into_inner().index)
     }
 
     /// Removes a coordinator.
@@ -115,7 +115,7 @@ impl Operator {
     /// The RPC fails.
     pub async fn remove_coordinator(&self, coordinator: &str) -> Result<(), Status> {
         let request = pb::RemoveCoordinatorRequest { caller: None, coordinator: coordinator.to_owned() };
-        within(ANSWER, self.control().remove_coordinator(request)).await.map(drop)
+        within(RPC_TIMEOUT, self.control().remove_coordinator(request)).await.map(drop)
     }
 
     /// Saves a snapshot and returns the state in it.
@@ -127,7 +127,7 @@ impl Operator {
     /// The file is damaged.
     pub async fn snapshot(&self) -> Result<serde_json::Value, Status> {
         let stream =
-            within(ANSWER, self.control().save_snapshot(pb::SaveSnapshotRequest {})).await?.into_inner();
+            within(RPC_TIMEOUT, self.control().save_snapshot(pb::SaveSnapshotRequest {})).await?.into_inner();
         let parts: Vec<pb::SnapshotData> = stream.collect::<Result<_, _>>().await?;
         let file: Vec<u8> = parts.into_iter().flat_map(|part| part.data).collect();
         let (_, state) = snapshot_file::decode(&file).expect("a snapshot");
@@ -146,7 +146,7 @@ impl Operator {
     ) -> Result<u64, Status> {
         let (host, scheduling) = (host.to_owned(), scheduling.to_owned());
         let request = pb::SetSchedulingRequest { caller, host, scheduling, accept_outage: false };
-        Ok(within(ANSWER, self.control().set_scheduling(request)).await?.into_inner().index)
+        Ok(within(RPC_TIMEOUT, self.control().set_scheduling(request)).await?.into_inner().index)
     }
 
     /// Renews this operator's certificate and stores the context.
@@ -161,7 +161,7 @@ impl Operator {
         let name = self.context.platform.clone();
         let request = RenewRequest { csr_pem: key.csr(&name).expect("a request can be signed") };
         let mut identity = IdentityClient::new(self.channel.clone());
-        let reply = within(ANSWER, identity.renew(request)).await?.into_inner();
+        let reply = within(RPC_TIMEOUT, identity.renew(request)).await?.into_inner();
         let context = Context { certificate_pem: reply.certificate_pem, ..self.context.clone() };
         context.store(to).expect("the context can be written");
         Ok(())

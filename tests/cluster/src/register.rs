@@ -18,7 +18,7 @@ use crate::random::Random;
 use crate::wait::until;
 
 /// Timeout of one request, after which the next coordinator is tried.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Attempts per write.
 const TRIES: usize = 6;
 
@@ -113,7 +113,7 @@ impl Register {
     /// The snapshot contains no spec.
     pub async fn read(&self, client: usize, operator: &Operator) -> Option<u64> {
         let ticket = self.history.invoke(client, Call::Read);
-        let state = timeout(PATIENCE, operator.snapshot()).await.ok()?.ok()?;
+        let state = timeout(REQUEST_TIMEOUT, operator.snapshot()).await.ok()?.ok()?;
         let (value, index) = value_of(&state).expect("a state with a spec");
         self.history.returned(ticket, Outcome::Value { value, index: Some(index) });
         Some(index)
@@ -121,7 +121,7 @@ impl Register {
 
     async fn look(&self, client: usize, operator: &Operator) {
         let ticket = self.history.invoke(client, Call::Look);
-        if let Ok(Ok(view)) = timeout(PATIENCE, operator.status()).await {
+        if let Ok(Ok(view)) = timeout(REQUEST_TIMEOUT, operator.status()).await {
             self.history.returned(ticket, Outcome::Index(view.index.0));
         }
     }
@@ -138,7 +138,8 @@ impl Register {
         let ticket = self.history.invoke(client, Call::Write { value, at });
         for operator in operators {
             let answer =
-                timeout(PATIENCE, operator.apply(caller(), self.yaml(value), at.unwrap_or_default())).await;
+                timeout(REQUEST_TIMEOUT, operator.apply(caller(), self.yaml(value), at.unwrap_or_default()))
+                    .await;
             match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("ours"))) {
                 Ok(0) => panic!("the spec of value {value} was refused"),
                 Ok(index) => return self.history.returned(ticket, Outcome::Index(index)),
@@ -165,7 +166,7 @@ impl Register {
     ///
     /// # Errors
     /// A check fails, or the history is too short. The message includes the history.
-    pub fn judge(&self) -> Result<(usize, usize), String> {
+    pub fn verify(&self) -> Result<(usize, usize), String> {
         let (known, open) = self.history.counts();
         let wrong = |what: &str, history: &History| Err(format!("{what}:\n{}", history.lines()));
         if !self.history.is_linearizable() {

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::{Channel, Endpoint, Server};
 
-use super::dark;
+use super::stall;
 use crate::log::Sizes;
 use crate::{
     Check, Config, Consensus, DialError, Dialer, Disk, Encode, Node, NodeId, OsDisk, SnapshotPolicy,
@@ -110,7 +110,7 @@ impl Dialer for Plain {
             let (address, stalled) = (address.clone(), stalled.clone());
             async move {
                 let stream = TcpStream::connect(address).await?;
-                Ok::<_, std::io::Error>(TokioIo::new(dark::Stream::new(stream, stalled)))
+                Ok::<_, std::io::Error>(TokioIo::new(stall::Stream::new(stream, stalled)))
             }
         });
         Box::pin(async move {
@@ -193,7 +193,7 @@ pub async fn start_with(
         (watch::channel(false), watch::channel(false));
     let consensus = Consensus::start_with(config, Box::new(recorder), dialer(outbound), clock, SIZES).await?;
     let service = consensus.raft_service();
-    let incoming = TcpListenerStream::new(listener).map_ok(move |s| dark::Stream::new(s, inbound.clone()));
+    let incoming = TcpListenerStream::new(listener).map_ok(move |s| stall::Stream::new(s, inbound.clone()));
     let serve = Server::builder().add_service(service).serve_with_incoming(incoming);
     let mut tasks = tokio::task::JoinSet::new();
     let server = tasks.spawn(async move { serve.await.unwrap() });

@@ -2,7 +2,6 @@
 
 mod cluster;
 mod damage;
-mod dark;
 mod disk_full;
 mod fixtures;
 mod harness;
@@ -15,5 +14,6 @@ mod planted;
 mod properties;
 mod refusals;
 mod sim_disk;
+mod stall;
 mod succession;
 mod tampered;

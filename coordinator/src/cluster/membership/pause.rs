@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_a_limit_and_begin_anew_after_a_quiet_time() {
+    fn pauses_grow_to_a_limit_and_reset_after_a_quiet_period() {
         let mut pause = Pause::default();
         let asked = (0..400).filter(|second| pause.is_over(Duration::from_secs(*second)));
         assert_eq!(asked.collect::<Vec<_>>(), [0, 5, 15, 35, 75, 135, 195, 255, 315, 375]);

@@ -9,47 +9,47 @@ use muster_consensus::Status;
 use crate::cluster::group;
 
 /// Consecutive failures that a peer must report, to rule out occasional packet loss.
-const SURE: u32 = 2;
+const FAILURE_THRESHOLD: u32 = 2;
 /// Minimum time between transfers. If only this node can be elected, each transfer merely causes a period without a leader.
-const AGAIN: Duration = Duration::from_secs(60);
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The peers' reports that they cannot connect.
 #[derive(Debug, Default)]
 pub(super) struct Unreached {
     /// Consecutive failures, by the peer's key.
-    cannot: BTreeMap<String, u32>,
+    failing: BTreeMap<String, u32>,
     /// The monotonic time of the last transfer.
-    made_way: Option<Duration>,
+    last_transfer: Option<Duration>,
 }
 
 impl Unreached {
     /// Records whether a peer can connect. Returns `true` when its failures reach the threshold.
-    pub fn hear(&mut self, key: &str, can: bool) -> bool {
+    pub fn record(&mut self, key: &str, can: bool) -> bool {
         if can {
-            self.cannot.remove(key);
+            self.failing.remove(key);
             return false;
         }
-        let times = self.cannot.entry(key.to_owned()).or_default();
+        let times = self.failing.entry(key.to_owned()).or_default();
         *times += 1;
-        *times == SURE
+        *times == FAILURE_THRESHOLD
     }
 
     /// Discards the reports; called while this node is not the leader.
     pub fn forget(&mut self) {
-        self.cannot.clear();
+        self.failing.clear();
     }
 
     /// The node to transfer leadership to. `None` unless the peers that cannot connect form a quorum, or if the last
     /// transfer was too recent.
-    pub fn make_way(&mut self, status: &Status, now: Duration) -> Option<u64> {
-        if self.made_way.is_some_and(|at| now.saturating_sub(at) < AGAIN) {
+    pub fn transfer_target(&mut self, status: &Status, now: Duration) -> Option<u64> {
+        if self.last_transfer.is_some_and(|at| now.saturating_sub(at) < TRANSFER_INTERVAL) {
             return None;
         }
-        let sure = |key: &str| self.cannot.get(key).is_some_and(|times| *times >= SURE);
-        let cannot = status.members.iter().filter(|member| sure(&member.node.key));
-        let cannot: Vec<u64> = cannot.map(|member| member.node.id).collect();
-        let next = group::successor(status, &cannot)?;
-        *self = Self { made_way: Some(now), ..Self::default() };
+        let sure = |key: &str| self.failing.get(key).is_some_and(|times| *times >= FAILURE_THRESHOLD);
+        let failing = status.members.iter().filter(|member| sure(&member.node.key));
+        let failing: Vec<u64> = failing.map(|member| member.node.id).collect();
+        let next = group::successor(status, &failing)?;
+        *self = Self { last_transfer: Some(now), ..Self::default() };
         Some(next)
     }
 }
@@ -63,28 +63,29 @@ mod tests {
     const ALL: [(bool, Option<u64>); 5] = [(true, Some(0)); 5];
 
     #[test]
-    fn a_leader_makes_way_once_a_majority_without_it_is_sure() {
+    fn leadership_is_transferred_once_a_majority_cannot_connect() {
         let (mut unreached, three, now) = (Unreached::default(), status(&ALL[..3]), Duration::ZERO);
-        let said = ["k2", "k3", "k2"].map(|key| unreached.hear(key, false));
-        assert_eq!((said, unreached.make_way(&three, now)), ([false, false, true], None));
-        assert!(unreached.hear("k3", false));
-        assert_eq!(unreached.make_way(&status(&ALL), now), None, "two of five agree on nothing");
-        assert!(!unreached.hear("k2", true));
-        assert_eq!(unreached.make_way(&three, now), None);
-        assert!(!unreached.hear("k2", false), "it begins anew");
-        assert!(unreached.hear("k2", false));
-        assert_eq!(unreached.make_way(&three, now), Some(2));
+        let confirmed = ["k2", "k3", "k2"].map(|key| unreached.record(key, false));
+        assert_eq!((confirmed, unreached.transfer_target(&three, now)), ([false, false, true], None));
+        assert!(unreached.record("k3", false));
+        assert_eq!(unreached.transfer_target(&status(&ALL), now), None, "two of five agree on nothing");
+        assert!(!unreached.record("k2", true));
+        assert_eq!(unreached.transfer_target(&three, now), None);
+        assert!(!unreached.record("k2", false), "it begins anew");
+        assert!(unreached.record("k2", false));
+        assert_eq!(unreached.transfer_target(&three, now), Some(2));
     }
 
     #[test]
     fn a_leader_that_was_elected_again_at_once_stays_for_a_while() {
         let (mut unreached, three) = (Unreached::default(), status(&ALL[..3]));
-        let say = |unreached: &mut Unreached| ["k2", "k2", "k3", "k3"].map(|key| unreached.hear(key, false));
-        say(&mut unreached);
-        assert_eq!(unreached.make_way(&three, AGAIN), Some(2));
+        let report =
+            |unreached: &mut Unreached| ["k2", "k2", "k3", "k3"].map(|key| unreached.record(key, false));
+        report(&mut unreached);
+        assert_eq!(unreached.transfer_target(&three, TRANSFER_INTERVAL), Some(2));
         unreached.forget();
-        say(&mut unreached);
-        assert_eq!(unreached.make_way(&three, AGAIN * 2 - Duration::from_secs(1)), None);
-        assert_eq!(unreached.make_way(&three, AGAIN * 2), Some(2));
+        report(&mut unreached);
+        assert_eq!(unreached.transfer_target(&three, TRANSFER_INTERVAL * 2 - Duration::from_secs(1)), None);
+        assert_eq!(unreached.transfer_target(&three, TRANSFER_INTERVAL * 2), Some(2));
     }
 }

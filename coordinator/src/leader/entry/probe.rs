@@ -13,7 +13,7 @@ const ATTEMPTS: u32 = 3;
 /// Whether each address accepts connections. Empty if this host cannot tell.
 pub async fn reach(addresses: &BTreeSet<Ipv6Addr>, port: u16) -> BTreeMap<Ipv6Addr, bool> {
     let probes = addresses.iter().map(|address| probe(*address, port));
-    judge(&Vec::from_iter(join_all(probes).await.into_iter().flatten()))
+    evaluate(&Vec::from_iter(join_all(probes).await.into_iter().flatten()))
 }
 
 struct Probe {
@@ -36,7 +36,7 @@ async fn probe(address: Ipv6Addr, port: u16) -> Option<Probe> {
 }
 
 /// A connection to the leader's own host passes no network. If no other host is reached, the fault may be at this end.
-fn judge(probes: &[Probe]) -> BTreeMap<Ipv6Addr, bool> {
+fn evaluate(probes: &[Probe]) -> BTreeMap<Ipv6Addr, bool> {
     let is_credible =
         probes.iter().all(|it| it.is_local) || probes.iter().any(|it| it.is_open && !it.is_local);
     probes.iter().filter(|_| is_credible).map(|it| (it.address, it.is_open)).collect()
@@ -54,7 +54,7 @@ mod tests {
                 is_local: at == 0,
                 is_open: *is_open,
             };
-            Vec::from_iter(judge(&Vec::from_iter((0..).zip(open).map(probe))).into_values())
+            Vec::from_iter(evaluate(&Vec::from_iter((0..).zip(open).map(probe))).into_values())
         };
         assert_eq!([results(&[true]), results(&[true, true, false])], [vec![true], vec![true, true, false]]);
         assert!(results(&[true, false, false]).is_empty());

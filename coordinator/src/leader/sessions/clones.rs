@@ -24,14 +24,14 @@ pub struct AgentRun {
     /// The source address of its connection.
     pub address: IpAddr,
     /// Whether that is the host's registered address.
-    pub at_home: bool,
+    pub at_registered_address: bool,
 }
 
 /// The machines that have one host's key, as their sessions show.
 #[derive(Debug, Default)]
 pub struct Clones {
     /// The runs that have sent heartbeats, most recent last.
-    spoke: VecDeque<AgentRun>,
+    recent_runs: VecDeque<AgentRun>,
     /// The last contact with each machine other than the session's holder.
     others: BTreeMap<IpAddr, Duration>,
 }
@@ -43,37 +43,43 @@ impl Clones {
     /// another run is on a different machine. Only heartbeats count, because they follow the welcome, whereas the hello of
     /// an exited agent can arrive late.
     pub fn beat(&mut self, run: &AgentRun, now: Duration) {
-        self.others.retain(|_, heard| now.saturating_sub(*heard) < GONE);
-        if let Some(last) = self.spoke.back_mut().filter(|last| last.boot == run.boot) {
+        self.others.retain(|_, last_seen| now.saturating_sub(*last_seen) < GONE);
+        if let Some(last) = self.recent_runs.back_mut().filter(|last| last.boot == run.boot) {
             last.address = run.address;
             return;
         }
         self.others.remove(&run.address);
-        let rival = self.spoke.back().map(|last| last.address);
-        let before = self.spoke.iter().position(|known| known.boot == run.boot);
+        let rival = self.recent_runs.back().map(|last| last.address);
+        let before = self.recent_runs.iter().position(|known| known.boot == run.boot);
         if let (Some(rival), Some(before)) = (rival, before) {
-            self.spoke.remove(before);
-            self.hear(rival, now);
+            self.recent_runs.remove(before);
+            self.record_clone(rival, now);
         }
-        self.spoke.push_back(run.clone());
-        if self.spoke.len() > RUNS_MAX {
-            self.spoke.pop_front();
+        self.recent_runs.push_back(run.clone());
+        if self.recent_runs.len() > RUNS_MAX {
+            self.recent_runs.pop_front();
         }
     }
 
     /// Whether to reject `run` because clones exist and `holder`, whose last heartbeat was at `beat`, is alive. A run at the
     /// registered address displaces a clone that took the session while the host restarted.
-    pub fn turn_away(&mut self, run: &AgentRun, holder: &AgentRun, beat: Duration, now: Duration) -> bool {
+    pub fn should_reject(
+        &mut self,
+        run: &AgentRun,
+        holder: &AgentRun,
+        beat: Duration,
+        now: Duration,
+    ) -> bool {
         let beats = now.saturating_sub(beat) < SILENT;
-        let rightful = holder.at_home || !run.at_home;
+        let rightful = holder.at_registered_address || !run.at_registered_address;
         let stays = !self.others.is_empty() && holder.boot != run.boot && beats && rightful;
         if stays {
-            self.hear(run.address, now);
+            self.record_clone(run.address, now);
         }
         stays
     }
 
-    fn hear(&mut self, other: IpAddr, now: Duration) {
+    fn record_clone(&mut self, other: IpAddr, now: Duration) {
         if self.others.len() < OTHERS_MAX || self.others.contains_key(&other) {
             self.others.insert(other, now);
         }
@@ -103,7 +109,7 @@ mod tests {
     use super::*;
 
     fn run(boot: &str, host: u8) -> AgentRun {
-        AgentRun { boot: BootId(boot.to_owned()), address: address(host), at_home: false }
+        AgentRun { boot: BootId(boot.to_owned()), address: address(host), at_registered_address: false }
     }
 
     fn address(host: u8) -> IpAddr {
@@ -123,29 +129,32 @@ mod tests {
             assert_eq!(clones.notice(run.address), None);
         }
         clones.beat(&first, at(3));
-        let told = clones.notice(address(1)).unwrap().text;
-        assert!(told.contains("10.0.0.1 is connected") && told.contains("10.0.0.2 was rejected"), "{told}");
-        assert!(clones.turn_away(&clone, &first, at(3), at(4)));
+        let message = clones.notice(address(1)).unwrap().text;
+        assert!(
+            message.contains("10.0.0.1 is connected") && message.contains("10.0.0.2 was rejected"),
+            "{message}"
+        );
+        assert!(clones.should_reject(&clone, &first, at(3), at(4)));
         clones.beat(&first, at(18));
         assert!(clones.notice(address(1)).is_some(), "it tried again at 4");
         clones.beat(&first, at(19));
         assert_eq!(clones.notice(address(1)), None);
-        assert!(!clones.turn_away(&run("c", 3), &first, at(19), at(19)), "there is one machine again");
+        assert!(!clones.should_reject(&run("c", 3), &first, at(19), at(19)), "there is one machine again");
     }
 
     /// Otherwise the host would be locked out, and its plans sent to the clone, for as long as the clone runs.
     #[test]
-    fn a_host_that_was_started_anew_takes_the_session_back_from_its_clone() {
+    fn a_restarted_host_reclaims_the_session_from_its_clone() {
         let mut clones = Clones::default();
-        let (host, clone) = (AgentRun { at_home: true, ..run("a", 1) }, run("b", 2));
+        let (host, clone) = (AgentRun { at_registered_address: true, ..run("a", 1) }, run("b", 2));
         [&host, &clone, &host, &clone].into_iter().for_each(|run| clones.beat(run, at(1)));
-        let anew = AgentRun { at_home: true, ..run("c", 1) };
-        assert!(!clones.turn_away(&anew, &clone, at(1), at(2)));
-        clones.beat(&anew, at(2));
+        let restarted = AgentRun { at_registered_address: true, ..run("c", 1) };
+        assert!(!clones.should_reject(&restarted, &clone, at(1), at(2)));
+        clones.beat(&restarted, at(2));
         clones.beat(&clone, at(3));
-        assert!(!clones.turn_away(&anew, &clone, at(3), at(3)));
-        clones.beat(&anew, at(4));
-        assert!(clones.turn_away(&clone, &anew, at(4), at(4)));
+        assert!(!clones.should_reject(&restarted, &clone, at(3), at(3)));
+        clones.beat(&restarted, at(4));
+        assert!(clones.should_reject(&clone, &restarted, at(4), at(4)));
     }
 
     #[test]
@@ -155,9 +164,9 @@ mod tests {
         (1..).zip(&all).for_each(|(second, run)| clones.beat(run, at(second)));
         assert_eq!(clones.notice(address(3)), None);
         clones.beat(&all[0], at(4));
-        assert!(clones.turn_away(&all[1], &all[0], at(4), at(5)));
-        let told = clones.notice(address(1)).unwrap().text;
-        assert!(told.contains("10.0.0.2, 10.0.0.3"), "{told}");
+        assert!(clones.should_reject(&all[1], &all[0], at(4), at(5)));
+        let message = clones.notice(address(1)).unwrap().text;
+        assert!(message.contains("10.0.0.2, 10.0.0.3"), "{message}");
     }
 
     #[test]
@@ -165,19 +174,19 @@ mod tests {
         let mut clones = Clones::default();
         let runs = [run("a", 1), run("a", 2), run("a", 1), run("b", 1), run("b", 2), run("c", 2)];
         for (second, run) in (1..).zip(&runs) {
-            assert!(!clones.turn_away(run, &runs[0], at(second), at(second)));
+            assert!(!clones.should_reject(run, &runs[0], at(second), at(second)));
             clones.beat(run, at(second));
             assert_eq!(clones.notice(run.address), None, "{run:?}");
         }
     }
 
     #[test]
-    fn the_session_is_kept_only_for_a_machine_that_beats() {
+    fn a_session_without_heartbeats_can_be_taken_over() {
         let mut clones = Clones::default();
         let (first, clone) = (run("a", 1), run("b", 2));
         [&first, &clone, &first].into_iter().for_each(|run| clones.beat(run, at(1)));
-        assert!(!clones.turn_away(&first, &first, at(1), at(1)), "its own next connection");
-        assert!(clones.turn_away(&clone, &first, at(1), at(2)));
-        assert!(!clones.turn_away(&clone, &first, at(1), at(3)));
+        assert!(!clones.should_reject(&first, &first, at(1), at(1)), "its own next connection");
+        assert!(clones.should_reject(&clone, &first, at(1), at(2)));
+        assert!(!clones.should_reject(&clone, &first, at(1), at(3)));
     }
 }

@@ -16,7 +16,7 @@ const CONDITION_LEN_MAX: usize = 1_000;
 /// The longest condition code or string among the facts, in bytes. These are names, and each change is written to the log.
 const NAME_LEN_MAX: usize = 256;
 /// The most entries accepted in each list of addresses.
-const SHUT_OUT_MAX: usize = 1_000;
+const ADDRESSES_MAX: usize = 1_000;
 /// The most images accepted per host.
 const IMAGES_MAX: usize = 1_000;
 /// Bytes of a WireGuard key.
@@ -30,27 +30,27 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
     // The detour through `Value` is most of the cost of a report.
     let mut report: Report = if longest_string(json) > ANSWER_LEN_MAX {
         let mut value: Value = serde_json::from_slice(json)?;
-        cut(&mut value, ANSWER_LEN_MAX);
+        truncate_strings(&mut value, ANSWER_LEN_MAX);
         serde_json::from_slice(&serde_json::to_vec(&value)?)?
     } else {
         serde_json::from_slice(json)?
     };
     let mut facts = serde_json::to_value(&report.facts)?;
-    cut(&mut facts, NAME_LEN_MAX);
+    truncate_strings(&mut facts, NAME_LEN_MAX);
     report.facts = serde_json::from_value(facts)?;
     report.facts.images.truncate(IMAGES_MAX);
     limit_inventory(&mut report, state);
     limit_kept_data(&mut report, state);
     report.facts.features.truncate(super::FEATURES_MAX);
-    report.facts.shut_out.truncate(SHUT_OUT_MAX);
-    report.facts.floating.truncate(SHUT_OUT_MAX);
-    report.facts.ipv6.truncate(if state.format < FORMAT_5 { 0 } else { SHUT_OUT_MAX });
+    report.facts.shut_out.truncate(ADDRESSES_MAX);
+    report.facts.floating.truncate(ADDRESSES_MAX);
+    report.facts.ipv6.truncate(if state.format < FORMAT_5 { 0 } else { ADDRESSES_MAX });
     report.conditions.truncate(CONDITIONS_MAX);
     for condition in &mut report.conditions {
         condition.code.truncate(condition.code.floor_char_boundary(NAME_LEN_MAX));
         condition.text = condition.text.chars().take(CONDITION_LEN_MAX).collect();
     }
-    judge_key(&mut report, state, host);
+    validate_mesh_key(&mut report, state, host);
     Ok(report)
 }
 
@@ -91,22 +91,22 @@ fn longest_string(json: &[u8]) -> usize {
 }
 
 /// Truncates every string to `length` bytes.
-fn cut(value: &mut Value, length: usize) {
+fn truncate_strings(value: &mut Value, length: usize) {
     match value {
         Value::String(text) => text.truncate(text.floor_char_boundary(length)),
-        Value::Array(items) => items.iter_mut().for_each(|item| cut(item, length)),
-        Value::Object(fields) => fields.values_mut().for_each(|field| cut(field, length)),
+        Value::Array(items) => items.iter_mut().for_each(|item| truncate_strings(item, length)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| truncate_strings(field, length)),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
 /// Ignores a malformed or duplicate mesh key, since all other hosts would receive it. A duplicate diverts another host's
 /// traffic, and a malformed key makes `wg` reject the whole configuration.
-fn judge_key(report: &mut Report, state: &State, host: &HostId) {
+fn validate_mesh_key(report: &mut Report, state: &State, host: &HostId) {
     let known = state.hosts.get(host).map(|row| row.facts.mesh_key.as_str()).unwrap_or_default();
-    let said = report.facts.mesh_key.as_str();
+    let reported = report.facts.mesh_key.as_str();
     let others = state.hosts.iter().filter(|(id, _)| *id != host).map(|(_, row)| row.facts.mesh_key.as_str());
-    if said == known || is_free_key(said, others) {
+    if reported == known || is_free_key(reported, others) {
         return;
     }
     report.facts.mesh_key = known.to_owned();
@@ -118,8 +118,8 @@ fn judge_key(report: &mut Report, state: &State, host: &HostId) {
     });
 }
 
-fn is_free_key<'a>(said: &str, mut others: impl Iterator<Item = &'a str>) -> bool {
-    STANDARD.decode(said).is_ok_and(|key| key.len() == KEY_LEN) && others.all(|other| other != said)
+fn is_free_key<'a>(reported: &str, mut others: impl Iterator<Item = &'a str>) -> bool {
+    STANDARD.decode(reported).is_ok_and(|key| key.len() == KEY_LEN) && others.all(|other| other != reported)
 }
 
 #[cfg(test)]
@@ -132,7 +132,7 @@ mod tests {
 
     use super::*;
 
-    fn said(mesh_key: &str, conditions: Vec<Condition>) -> Vec<u8> {
+    fn report_json(mesh_key: &str, conditions: Vec<Condition>) -> Vec<u8> {
         let report = Report {
             copies: Default::default(),
             boot: BootId("b".to_owned()),
@@ -145,7 +145,7 @@ mod tests {
             facts: HostFacts {
                 agent_version: "é".repeat(ANSWER_LEN_MAX),
                 mesh_key: mesh_key.to_owned(),
-                shut_out: vec![Ipv4Addr::LOCALHOST; 2 * SHUT_OUT_MAX],
+                shut_out: vec![Ipv4Addr::LOCALHOST; 2 * ADDRESSES_MAX],
                 ..HostFacts::default()
             },
             members: Vec::new(),
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn texts_have_an_end() {
+    fn long_strings_are_truncated() {
         let long = Condition { code: "x".repeat(2 * ANSWER_LEN_MAX), text: "é".repeat(9_000) };
-        let report = read(&said("", vec![long; 100]), &State::default(), &host()).unwrap();
+        let report = read(&report_json("", vec![long; 100]), &State::default(), &host()).unwrap();
         assert_eq!(report.conditions.len(), CONDITIONS_MAX);
         assert_eq!(report.conditions[0].text.chars().count(), CONDITION_LEN_MAX);
         assert_eq!(report.engine.version.len(), ANSWER_LEN_MAX);
         let names = [report.conditions[0].code.len(), report.facts.agent_version.len()];
-        assert_eq!((names, report.facts.shut_out.len()), ([NAME_LEN_MAX; 2], SHUT_OUT_MAX));
+        assert_eq!((names, report.facts.shut_out.len()), ([NAME_LEN_MAX; 2], ADDRESSES_MAX));
     }
 
     #[test]
@@ -178,14 +178,14 @@ mod tests {
     }
 
     #[test]
-    fn a_mesh_key_is_taken_only_if_it_is_one_and_nobody_elses() {
+    fn a_mesh_key_must_be_valid_and_unique() {
         let (one, other) = (STANDARD.encode([1; KEY_LEN]), STANDARD.encode([2; KEY_LEN]));
         assert!(is_free_key(&one, [other.as_str(), ""].into_iter()));
         assert!(!is_free_key(&one, [other.as_str(), &one].into_iter()), "belongs to another host");
         for wrong in ["", "key", &one[1..], &format!("{one}\n"), &STANDARD.encode([1; KEY_LEN + 1])] {
             assert!(!is_free_key(wrong, std::iter::empty()), "{wrong}");
         }
-        let report = read(&said("key", Vec::new()), &State::default(), &host()).unwrap();
+        let report = read(&report_json("key", Vec::new()), &State::default(), &host()).unwrap();
         assert_eq!((report.facts.mesh_key.as_str(), report.conditions[0].code.as_str()), ("", "mesh-key"));
     }
 }

@@ -44,12 +44,12 @@ impl Controls {
             return Err(errors::not_leader(group::leader_endpoint(&self.parts.consensus).as_deref()));
         }
         let state = self.read().await?;
-        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+        if let Some(reply) = Self::stored_reply(&state, request.caller.as_ref()) {
             return Ok(Response::new(pb::Adopted { index: reply.index.0, made_anew: Vec::new() }));
         }
         let service = name("service", &request.service)?;
         let bundles = self.bundles(&state).await;
-        let before = before(&state, &bundles, &service)
+        let before = state_before_recovery(&state, &bundles, &service)
             .ok_or_else(|| Status::failed_precondition(nothing_found(&state, &service)))?;
         let mut found = adoption::of(&state, &before, &service)
             .map_err(|why| errors::refused_as("adoption-refused", why))?;
@@ -80,7 +80,7 @@ impl Controls {
         let request = LogRequest { bundle: true, ..LogRequest::default() };
         let asked = self.parts.sessions.logs(host, request);
         let (number, from) = asked.context("its agent is not connected")?;
-        let file = tokio::time::timeout(BUNDLE, whole(from)).await;
+        let file = tokio::time::timeout(BUNDLE, collect_chunks(from)).await;
         self.parts.sessions.end_logs(number);
         let bundle = HostBundle::decode(file.context("its agent timed out")??.expose())?;
         let plan = bundle.plan.as_ref();
@@ -99,7 +99,7 @@ impl Controls {
         bundles: &[HostBundle],
     ) -> anyhow::Result<Vec<String>> {
         let mut known = std::mem::take(&mut found.secrets);
-        for (name, value) in told_secrets(found, bundles) {
+        for (name, value) in reported_secrets(found, bundles) {
             let ours =
                 known.contains_key(name) || found.services.keys().any(|service| secret_is_of(name, service));
             if !ours || found.secrets.contains_key(name) {
@@ -120,7 +120,7 @@ impl Controls {
 }
 
 /// The secrets in the bundles. The service's own hosts come first, because other hosts' values may be stale or forged.
-fn told_secrets<'a>(
+fn reported_secrets<'a>(
     found: &Adoption,
     bundles: &'a [HostBundle],
 ) -> impl Iterator<Item = (&'a String, &'a String)> + use<'a> {
@@ -130,7 +130,7 @@ fn told_secrets<'a>(
 }
 
 /// Concatenates an agent's chunks up to the final one.
-async fn whole(mut from: mpsc::Receiver<LogChunk>) -> anyhow::Result<Secret<Vec<u8>>> {
+async fn collect_chunks(mut from: mpsc::Receiver<LogChunk>) -> anyhow::Result<Secret<Vec<u8>>> {
     let mut file = Vec::new();
     loop {
         let chunk = from.recv().await.context("its session ended")?;
@@ -147,7 +147,7 @@ async fn whole(mut from: mpsc::Receiver<LogChunk>) -> anyhow::Result<Secret<Vec<
 }
 
 /// Reconstructs the state before the recovery from the hosts' plans and the newest recovery copy that contains the service.
-fn before(state: &State, bundles: &[HostBundle], service: &Name) -> Option<State> {
+fn state_before_recovery(state: &State, bundles: &[HostBundle], service: &Name) -> Option<State> {
     let platform = state.platform.as_ref()?;
     let kept = bundles.iter().filter_map(|bundle| bundle.kept.as_ref());
     let mut kept: Vec<&Kept> = kept.filter(|kept| kept.incarnation < platform.incarnation).collect();
@@ -156,9 +156,9 @@ fn before(state: &State, bundles: &[HostBundle], service: &Name) -> Option<State
     let mut read = kept.into_iter().filter_map(|kept| StateCopy::decode(kept.body.as_bytes()).ok());
     // A host may have belonged to another platform.
     let ours = |before: &State| before.platform.as_ref().is_some_and(|before| before.id == platform.id);
-    let keepsake = read.find(|kept| ours(&kept.state) && kept.state.services.contains_key(service))?;
+    let state_copy = read.find(|kept| ours(&kept.state) && kept.state.services.contains_key(service))?;
     let plans = bundles.iter().filter_map(|bundle| Some((bundle.host.clone(), bundle.plan.clone()?)));
-    Some(keepsake.rebuild(&plans.collect::<BTreeMap<_, _>>()).state)
+    Some(state_copy.rebuild(&plans.collect::<BTreeMap<_, _>>()).state)
 }
 
 fn nothing_found(state: &State, service: &Name) -> String {
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hosts_on_which_a_service_runs_say_its_passwords_before_all_others() {
+    fn secrets_from_a_services_own_hosts_take_precedence() {
         let bundles = [bundle("0000000000000001", "other"), bundle("0000000000000002", "own")];
         let member = Member::placed("pg/1".parse().unwrap(), bundles[1].host.clone(), false, Timestamp(0));
         let found = Adoption {
@@ -207,19 +207,19 @@ mod tests {
             declared: BTreeMap::new(),
             secrets: BTreeMap::new(),
         };
-        let told: Vec<&String> = told_secrets(&found, &bundles).map(|(_, value)| value).collect();
-        assert_eq!(told, ["own", "other"]);
+        let reported: Vec<&String> = reported_secrets(&found, &bundles).map(|(_, value)| value).collect();
+        assert_eq!(reported, ["own", "other"]);
     }
 
     #[tokio::test]
-    async fn a_host_that_goes_on_and_on_is_not_listened_to() {
+    async fn an_oversized_bundle_is_rejected() {
         let (to, from) = mpsc::channel(5);
         for _ in 0..5 {
             let data = vec![0; MESSAGE_MAX].into();
             to.try_send(LogChunk { data, ..LogChunk::default() }).unwrap();
         }
         drop(to);
-        let Err(why) = whole(from).await else { panic!("it never ends") };
+        let Err(why) = collect_chunks(from).await else { panic!("it never ends") };
         assert!(why.to_string().contains("larger than"), "{why}");
     }
 }

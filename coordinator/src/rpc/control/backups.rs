@@ -26,7 +26,7 @@ impl Controls {
         request: pb::RequestBackupRequest,
     ) -> Result<Response<pb::Changed>, Status> {
         let state = self.read().await?;
-        let index = match Self::answered(&state, request.caller.as_ref()) {
+        let index = match Self::stored_reply(&state, request.caller.as_ref()) {
             Some(reply) => reply.index,
             None => self.propose(actor, request.caller.clone(), command(&state, &request)?).await?.index,
         };

@@ -103,7 +103,7 @@ impl Controls {
     }
 
     /// The stored reply if this request is a retry. Its change is already applied, so validating it again would fail.
-    pub(super) fn answered(state: &State, from: Option<&pb::Caller>) -> Option<Reply> {
+    pub(super) fn stored_reply(state: &State, from: Option<&pb::Caller>) -> Option<Reply> {
         remembered(state, &caller(from.cloned()).ok()??)
     }
 
@@ -177,7 +177,7 @@ impl Controls {
         request: pb::RemoveHostRequest,
     ) -> Result<Response<pb::Changed>, Status> {
         let state = self.read().await?;
-        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+        if let Some(reply) = Self::stored_reply(&state, request.caller.as_ref()) {
             return Ok(Response::new(pb::Changed { index: reply.index.0 }));
         }
         let (id, _) = host_of(&state, "host", &request.host)?;
@@ -203,13 +203,13 @@ impl Controls {
         Ok(Response::new(pb::Changed { index: index.await? }))
     }
 
-    pub(super) async fn lift_brake(
+    pub(super) async fn release_hold(
         &self,
         actor: String,
         request: pb::ReleaseBrakeRequest,
     ) -> Result<Response<pb::Changed>, Status> {
         let state = self.read().await?;
-        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+        if let Some(reply) = Self::stored_reply(&state, request.caller.as_ref()) {
             return Ok(Response::new(pb::Changed { index: reply.index.0 }));
         }
         if !holds::any(&state, self.now(&state)) {
@@ -230,7 +230,8 @@ impl Controls {
         }
         let actor = permit.identity.to_string();
         let state = self.read().await?;
-        if let Some(reply) = Self::answered(&state, request.caller.as_ref()).filter(|r| r.operation.is_some())
+        if let Some(reply) =
+            Self::stored_reply(&state, request.caller.as_ref()).filter(|r| r.operation.is_some())
         {
             return Ok(started(&reply));
         }
@@ -400,7 +401,7 @@ impl Controls {
         let (spec, plan) = self.plan_of(changed).await.map_err(|found| {
             let lines: Vec<String> =
                 found.iter().map(|d| format!("{}: {}; {}", d.path, d.message, d.help)).collect();
-            errors::mistakes(lines)
+            errors::error_list(lines)
         })?;
         if let Some(refusal) = plan.refusals.first() {
             return Err(Status::failed_precondition(format!("{}; {}", refusal.message, refusal.help)));

@@ -15,11 +15,11 @@ use tonic::{Response, Status};
 
 use super::{Controls, view};
 use crate::cluster::group;
-use crate::cluster::membership::{Answered, hello};
+use crate::cluster::membership::{HelloOutcome, hello};
 use crate::rpc::errors;
 
 /// How long a listing waits for a quorum before it uses the local view.
-const AGREED: Duration = Duration::from_secs(3);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of a membership change or leadership transfer.
 const CHANGE: Duration = Duration::from_secs(6);
 
@@ -27,13 +27,13 @@ impl Controls {
     /// Redirects to the leader, which knows the followers' progress. Without a quorum, returns this node's last known view.
     pub(super) async fn list_coordinators(&self) -> Result<Response<pb::View>, Status> {
         let consensus = &self.parts.consensus;
-        let agreed = consensus.linearizable(AGREED).await.is_ok();
+        let agreed = consensus.linearizable(QUORUM_TIMEOUT).await.is_ok();
         let group = consensus.status();
         if agreed && !group.am_leader {
             return Err(errors::not_leader(group::leader_endpoint(consensus).as_deref()));
         }
         let answers = self.greet(&group).await;
-        if answers.values().any(|answer| matches!(answer, Answered::Revoked)) {
+        if answers.values().any(|answer| matches!(answer, HelloOutcome::Revoked)) {
             return Err(Status::unavailable(
                 "this coordinator was removed and is stopping: use another coordinator",
             ));
@@ -45,7 +45,7 @@ impl Controls {
     }
 
     /// Sends `Hello` to all peers concurrently.
-    async fn greet(&self, group: &Group) -> BTreeMap<u64, Answered> {
+    async fn greet(&self, group: &Group) -> BTreeMap<u64, HelloOutcome> {
         let mut asked = JoinSet::new();
         for member in group.members.iter().filter(|member| member.node.id != group.node) {
             let (node, tls) = (member.node.clone(), Arc::clone(&self.parts.tls));
@@ -54,13 +54,13 @@ impl Controls {
         asked.join_all().await.into_iter().collect()
     }
 
-    pub(super) async fn take_out(
+    pub(super) async fn remove_from_group(
         &self,
         actor: String,
         request: pb::RemoveCoordinatorRequest,
     ) -> Result<Response<pb::Changed>, Status> {
         let state = self.read().await?;
-        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+        if let Some(reply) = Self::stored_reply(&state, request.caller.as_ref()) {
             return Ok(Response::new(pb::Changed { index: reply.index.0 }));
         }
         let consensus = &self.parts.consensus;
@@ -72,7 +72,7 @@ impl Controls {
         if let Some(member) = group.members.iter().find(|member| member.node.id == node) {
             let answers = self.greet(&group).await.into_iter();
             let greeted =
-                answers.filter(|(_, answer)| matches!(answer, Answered::Hello(..))).map(|(id, _)| id);
+                answers.filter(|(_, answer)| matches!(answer, HelloOutcome::Hello(..))).map(|(id, _)| id);
             if let Some(why) = group::removal_refusal(&group, node, &greeted.collect()) {
                 return Err(Status::failed_precondition(format!(
                     "cannot remove coordinator {}: {why}",
@@ -80,7 +80,7 @@ impl Controls {
                 )));
             }
             if node == group.node {
-                return Err(self.give_way(&group).await);
+                return Err(self.transfer_and_redirect(&group).await);
             }
             tracing::info!(
                 node,
@@ -100,7 +100,7 @@ impl Controls {
     }
 
     /// Transfers leadership and redirects the caller, because a leader does not remove itself.
-    async fn give_way(&self, group: &Group) -> Status {
+    async fn transfer_and_redirect(&self, group: &Group) -> Status {
         let answers =
             |m: &&Member| m.voter && m.node.id != group.node && group::reachable(group, m) == Some(true);
         let next = group.members.iter().filter(answers).max_by_key(|member| member.matched);
@@ -167,12 +167,12 @@ fn detail(
     group: &Group,
     agreed: bool,
     member: &Member,
-    answers: &BTreeMap<u64, Answered>,
+    answers: &BTreeMap<u64, HelloOutcome>,
 ) -> CoordinatorDetail {
     let node = &member.node;
     let here = node.id == group.node;
     let program = match answers.get(&node.id) {
-        Some(Answered::Hello(reply, _)) => Some(reply.program.clone()),
+        Some(HelloOutcome::Hello(reply, _)) => Some(reply.program.clone()),
         _ if here => Some(crate::rpc::identity::PROGRAM.to_owned()),
         _ => None,
     };

@@ -17,13 +17,13 @@ fn not_ready() -> Status {
 impl Controls {
     pub(super) async fn findings(&self) -> Result<Vec<FindingView>, Status> {
         self.read().await?;
-        let (state, _turn) = (status::after_reports(&self.parts).await, self.judging.lock().await);
+        let (state, _turn) = (status::after_reports(&self.parts).await, self.planning.lock().await);
         let view = status::platform(&self.parts, &state, None).ok_or_else(not_ready)?;
         Ok(simulated::in_place(|| readiness::findings(&state, &view)))
     }
 
     pub(super) async fn bundle_documents(&self) -> Result<Value, Status> {
-        let ((state, stale), _turn) = (self.read_or_stale(true).await?, self.judging.lock().await);
+        let ((state, stale), _turn) = (self.read_or_stale(true).await?, self.planning.lock().await);
         let view = status::platform(&self.parts, &state, stale).ok_or_else(not_ready)?;
         let secrets = state.secrets.keys().map(|name| self.parts.authority.open(&state, name));
         let secrets = secrets.collect::<Result<Vec<_>, _>>().map_err(|error| errors::internal(&error))?;

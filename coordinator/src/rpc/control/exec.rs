@@ -105,7 +105,7 @@ pub(super) async fn send(
     host: &HostId,
     request: ProgramRequest,
 ) -> Result<ExecStreams, Status> {
-    let mut expected = parts.programs.expect(host);
+    let mut expected = parts.exec_sessions.expect(host);
     let request = ProgramRequest { request: expected.number, ..request };
     if !parts.sessions.send(host, to_agent::Message::Program(request)) {
         return Err(not_connected(&parts.replica.state(), host));
@@ -131,8 +131,8 @@ pub(super) async fn first(from: &mut Streaming<pb::ExecInput>) -> Result<pb::Exe
     Ok(begin)
 }
 
-const fn size(said: pb::TerminalSize) -> TerminalSize {
-    TerminalSize { rows: said.rows, columns: said.columns }
+const fn size(received: pb::TerminalSize) -> TerminalSize {
+    TerminalSize { rows: received.rows, columns: received.columns }
 }
 
 /// Relays both directions until the command exits or one side disconnects. The other side then sees the end of its stream.
@@ -143,8 +143,12 @@ pub(super) async fn join(
     out: mpsc::Sender<Result<pb::ExecOutput, Status>>,
 ) {
     let talk = async {
-        while let Some(Ok(said)) = operator.next().await {
-            let input = ProgramInput { data: said.data, end: said.end, terminal: said.terminal.map(size) };
+        while let Some(Ok(received)) = operator.next().await {
+            let input = ProgramInput {
+                data: received.data,
+                end: received.end,
+                terminal: received.terminal.map(size),
+            };
             if to.send(input).await.is_err() {
                 break;
             }
@@ -153,7 +157,7 @@ pub(super) async fn join(
     let listen = async {
         loop {
             let message = match from.next().await {
-                Some(Ok(said)) => output(said),
+                Some(Ok(received)) => output(received),
                 None | Some(Err(_)) => {
                     Err(Status::unknown("the agent disconnected; the command may still be running"))
                 }
@@ -168,12 +172,12 @@ pub(super) async fn join(
     tokio::select! { () = talk => {} () = listen => {} () = out.closed() => {} }
 }
 
-pub(super) fn output(said: ProgramOutput) -> Result<pb::ExecOutput, Status> {
-    let end = match said.end {
+pub(super) fn output(received: ProgramOutput) -> Result<pb::ExecOutput, Status> {
+    let end = match received.end {
         Some(end) if !end.error.is_empty() => return Err(Status::failed_precondition(end.error)),
         end => end.map(|end| pb::ExecEnd { code: end.code }),
     };
-    Ok(pb::ExecOutput { data: said.data, errors: said.errors, end })
+    Ok(pb::ExecOutput { data: received.data, errors: received.errors, end })
 }
 
 #[cfg(test)]
@@ -181,7 +185,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_operator_who_left_ends_a_program_that_neither_reads_nor_says_anything() {
+    async fn a_disconnected_operator_ends_an_idle_command() {
         let typed = tokio_stream::iter((0..2).map(|_| Ok(pb::ExecInput::default())));
         let (to, _unread) = mpsc::channel(1);
         let (out, left) = mpsc::channel(1);

@@ -90,7 +90,7 @@ impl Controls {
     ) -> Result<Response<pb::ImageUpload>, Status> {
         self.must_lead()?;
         let state = self.read().await?;
-        let mut order = judged(&state, owner, apps, request)?;
+        let mut order = validate_push(&state, owner, apps, request)?;
         self.parts.pushes.admit(&order, self.parts.clock.monotonic()).map_err(Status::resource_exhausted)?;
         if let Purpose::Build(build) = &mut order.purpose {
             add_logins(&self.parts, &state, build).map_err(Status::invalid_argument)?;
@@ -127,7 +127,7 @@ impl Controls {
         looked.map_err(|message| ErrorCode::LeaderFault.status(Code::FailedPrecondition, message))
     }
 
-    pub(super) async fn take_part(
+    pub(super) async fn receive_part(
         &self,
         owner: Option<String>,
         request: pb::SendImageRequest,
@@ -173,7 +173,7 @@ impl Controls {
 }
 
 /// Validates a push request.
-fn judged(
+fn validate_push(
     state: &State,
     owner: Option<String>,
     apps: Vec<String>,

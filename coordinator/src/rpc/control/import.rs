@@ -39,7 +39,7 @@ impl Controls {
         let step: ImportStep =
             serde_json::from_slice(&request.step).map_err(|error| malformed("step", &error))?;
         let state = self.read().await?;
-        if step == ImportStep::Status || Self::answered(&state, request.caller.as_ref()).is_some() {
+        if step == ImportStep::Status || Self::stored_reply(&state, request.caller.as_ref()).is_some() {
             let images = state.services.values().filter_map(|service| service.spec.image());
             let deployed = images.filter(|image| deployed_app(image).is_some()).map(str::to_owned).collect();
             return Ok(view(&ImportView {
@@ -113,7 +113,9 @@ impl Controls {
         let parsed = Parsed { spec, places: Places::default() };
         let planned = self.plan_of(|_| validate::check(parsed, &Options::default())).await;
         let (spec, plan) = planned.map_err(|found| {
-            errors::mistakes(found.iter().map(|d| format!("{}: {}; {}", d.path, d.message, d.help)).collect())
+            errors::error_list(
+                found.iter().map(|d| format!("{}: {}; {}", d.path, d.message, d.help)).collect(),
+            )
         })?;
         let changes =
             changes.iter().map(|line| format!("the new hosts need `{line}`; write that in your spec"));

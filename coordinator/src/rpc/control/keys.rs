@@ -10,7 +10,7 @@ use tonic::{Response, Status};
 
 use super::revisions::require_format;
 use super::{Controls, caller, name};
-use crate::pki::authority::{Given, record};
+use crate::pki::authority::{IssuedChain, record};
 use crate::rpc::errors;
 
 /// Longest reason of a revocation, in characters.
@@ -21,7 +21,7 @@ const GRANT_APPS_MAX: usize = 100;
 
 impl Controls {
     /// Revokes every key of a host's agent or of an operator. Idempotent.
-    pub(super) async fn take_back(
+    pub(super) async fn revoke_keys(
         &self,
         actor: String,
         caller: &Identity,
@@ -66,7 +66,7 @@ impl Controls {
         actor: &str,
         from: Caller,
         state: &State,
-    ) -> Result<Given, Status> {
+    ) -> Result<IssuedChain, Status> {
         let sign = |expires: Option<Timestamp>| {
             let signed = self.parts.authority.sign_for_call(csr, identity, actor, &from, expires);
             signed.map_err(|error| errors::internal(&error))

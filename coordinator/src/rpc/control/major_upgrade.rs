@@ -23,19 +23,19 @@ impl Controls {
         request: pb::UpgradeServiceRequest,
     ) -> Result<Response<pb::Started>, Status> {
         let state = self.read().await?;
-        let reply = match Self::answered(&state, request.caller.as_ref()).filter(|it| it.operation.is_some())
-        {
-            Some(reply) => reply,
-            None => {
-                let upgrade = self.upgrade_of(&request).await?;
-                let kind = OperationKind::Upgrade(Box::new(UpgradeSpec {
-                    to: upgrade.to,
-                    rehearse: request.rehearse,
-                }));
-                let start = CommandKind::StartOperation { service: upgrade.service, kind, seen: None };
-                self.propose(actor, request.caller, start).await?
-            }
-        };
+        let reply =
+            match Self::stored_reply(&state, request.caller.as_ref()).filter(|it| it.operation.is_some()) {
+                Some(reply) => reply,
+                None => {
+                    let upgrade = self.upgrade_of(&request).await?;
+                    let kind = OperationKind::Upgrade(Box::new(UpgradeSpec {
+                        to: upgrade.to,
+                        rehearse: request.rehearse,
+                    }));
+                    let start = CommandKind::StartOperation { service: upgrade.service, kind, seen: None };
+                    self.propose(actor, request.caller, start).await?
+                }
+            };
         Ok(Response::new(pb::Started {
             operation: reply.operation.map_or(0, |id| id.0),
             advice: String::new(),

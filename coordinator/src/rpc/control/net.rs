@@ -14,7 +14,7 @@ use super::{Controls, view};
 const HANDSHAKE_OLD_S: u64 = 180;
 
 /// One host's inputs to the matrix.
-struct Known {
+struct MeshHost {
     name: Name,
     up: bool,
     conditions: Vec<Condition>,
@@ -28,7 +28,7 @@ impl Controls {
         let sessions = self.parts.sessions.views();
         let known = |(id, host): (&HostId, &muster_core::state::Host)| {
             let report = sessions.get(id).and_then(|session| session.report.as_ref());
-            let known = Known {
+            let known = MeshHost {
                 name: host.name.clone(),
                 up: host.is_up(),
                 conditions: host.conditions.clone(),
@@ -41,9 +41,9 @@ impl Controls {
 }
 
 /// Every ordered pair of hosts, by name.
-fn matrix(hosts: &BTreeMap<HostId, Known>) -> NetView {
+fn matrix(hosts: &BTreeMap<HostId, MeshHost>) -> NetView {
     let mut net = NetView::default();
-    let mut sorted: Vec<(&HostId, &Known)> = hosts.iter().collect();
+    let mut sorted: Vec<(&HostId, &MeshHost)> = hosts.iter().collect();
     sorted.sort_by(|(_, a), (_, b)| a.name.cmp(&b.name));
     for (_, from) in &sorted {
         net.hosts.extend(of_host(from).into_iter().map(|wrong| HostWrong { host: from.name.clone(), wrong }));
@@ -55,7 +55,7 @@ fn matrix(hosts: &BTreeMap<HostId, Known>) -> NetView {
 }
 
 /// Problems of the host itself, rather than of one link.
-fn of_host(host: &Known) -> Vec<String> {
+fn of_host(host: &MeshHost) -> Vec<String> {
     if !host.up {
         return vec![
             "down: no heartbeat from its agent; run `systemctl status muster-agent` on the host".to_owned(),
@@ -65,8 +65,8 @@ fn of_host(host: &Known) -> Vec<String> {
         let code = condition.code.as_str();
         code.starts_with("net-") || code.starts_with("mesh-") || code == "no-echo"
     };
-    let said = host.conditions.iter().filter(concerns);
-    let mut wrong: Vec<String> = said.map(|condition| condition.text.clone()).collect();
+    let reported = host.conditions.iter().filter(concerns);
+    let mut wrong: Vec<String> = reported.map(|condition| condition.text.clone()).collect();
     if host.links.as_ref().is_some_and(|links| !links.forwards) {
         wrong.push(
             "net.ipv4.ip_forward is 0, so its members cannot reach other hosts: run `sysctl -w \
@@ -77,7 +77,7 @@ fn of_host(host: &Known) -> Vec<String> {
     wrong
 }
 
-fn cell(from: &Known, to_id: &HostId, to: &Known) -> CellView {
+fn cell(from: &MeshHost, to_id: &HostId, to: &MeshHost) -> CellView {
     let link = from.links.as_ref().and_then(|links| links.links.iter().find(|link| link.to == *to_id));
     let fresh = link.filter(|_| from.up);
     let wrong = match (fresh, &from.links) {
@@ -99,7 +99,7 @@ fn cell(from: &Known, to_id: &HostId, to: &Known) -> CellView {
     }
 }
 
-fn of_link(link: &Link, links: &Links, to: &Known) -> String {
+fn of_link(link: &Link, links: &Links, to: &MeshHost) -> String {
     let (port, mtu) = (links.port, links.mtu);
     if link.answered == 0 {
         return silent(link, port, to);
@@ -119,7 +119,7 @@ fn of_link(link: &Link, links: &Links, to: &Known) -> String {
     String::new()
 }
 
-fn silent(link: &Link, port: u16, to: &Known) -> String {
+fn silent(link: &Link, port: u16, to: &MeshHost) -> String {
     if !to.up {
         return format!("no response, and {} is down", to.name);
     }
@@ -159,25 +159,25 @@ mod tests {
         }
     }
 
-    fn host(number: u8, links: Vec<Link>) -> (HostId, Known) {
+    fn host(number: u8, links: Vec<Link>) -> (HostId, MeshHost) {
         let links = Links { at: Timestamp(0), forwards: true, port: 51_820, mtu: 1_370, links };
         let name = Name::new(format!("h{number}")).unwrap();
-        (id(number), Known { name, up: true, conditions: Vec::new(), links: Some(links) })
+        (id(number), MeshHost { name, up: true, conditions: Vec::new(), links: Some(links) })
     }
 
-    fn pair(change: impl FnOnce(&mut Known, &mut Known)) -> NetView {
+    fn pair(change: impl FnOnce(&mut MeshHost, &mut MeshHost)) -> NetView {
         let mut hosts = BTreeMap::from([host(1, vec![link(2)]), host(2, vec![link(1)])]);
         let (mut one, mut two) = (hosts.remove(&id(1)).unwrap(), hosts.remove(&id(2)).unwrap());
         change(&mut one, &mut two);
         matrix(&BTreeMap::from([(id(1), one), (id(2), two)]))
     }
 
-    fn first(known: &mut Known) -> &mut Link {
+    fn first(known: &mut MeshHost) -> &mut Link {
         &mut known.links.as_mut().unwrap().links[0]
     }
 
     #[test]
-    fn a_whole_mesh_is_good_and_every_pair_is_there() {
+    fn a_healthy_mesh_lists_every_pair_without_problems() {
         let net = pair(|_, _| {});
         assert!(net.is_good(), "{net:?}");
         let pairs: Vec<String> = net.cells.iter().map(|cell| format!("{} {}", cell.from, cell.to)).collect();
@@ -213,11 +213,11 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_does_not_forward_or_says_so_itself_is_named() {
+    fn disabled_forwarding_and_network_conditions_are_reported_per_host() {
         let net = pair(|one, two| {
             one.links.as_mut().unwrap().forwards = false;
-            let said = |code: &str| Condition { code: code.to_owned(), text: format!("{code} text") };
-            two.conditions = vec![said("mesh-device"), said("disk-full")];
+            let reported = |code: &str| Condition { code: code.to_owned(), text: format!("{code} text") };
+            two.conditions = vec![reported("mesh-device"), reported("disk-full")];
         });
         assert_eq!(net.hosts.len(), 2, "{:?}", net.hosts);
         assert!(net.hosts[0].wrong.contains("ip_forward"));

@@ -24,7 +24,7 @@ use tonic::{Response, Status};
 
 use super::{Controls, limited, name, view};
 use crate::leader::image_queries::{resolve, survey};
-use crate::rpc::validate::{judge_with, supplied};
+use crate::rpc::validate::{supplied, validate_spec_with};
 
 const SURVEY: Duration = Duration::from_secs(3);
 /// For a review with its lookups; below a client's deadline for one call.
@@ -68,9 +68,9 @@ impl Controls {
                 before_format_4: state.format < muster_core::state::format::FORMAT_4,
                 before_format_5: state.format < muster_core::state::format::FORMAT_5,
             };
-            let _turn = self.judging.lock().await;
+            let _turn = self.planning.lock().await;
             let judged = simulated::in_place(|| {
-                let Parsed { spec, places } = judge_with(&request.yaml, &options).ok()?;
+                let Parsed { spec, places } = validate_spec_with(&request.yaml, &options).ok()?;
                 let spec = Arc::new(spec);
                 let needs = image_review::needs_after(&state, &spec, self.now(&state));
                 Some((Some((spec, places)), needs))

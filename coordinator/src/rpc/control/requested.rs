@@ -94,7 +94,7 @@ fn drill(yaml: &str, service: &Name) -> Result<OperationKind, Status> {
     let parsed = muster_spec::parse_document::<DrillSpec>(yaml).map_err(|found| {
         let lines: Vec<String> =
             found.iter().map(|d| format!("line {}: {}: {}; {}", d.line, d.path, d.message, d.help)).collect();
-        errors::mistakes(lines)
+        errors::error_list(lines)
     });
     let (spec, _) = parsed?;
     if spec.service != *service {
@@ -116,12 +116,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_drill_full_of_mistakes_is_refused_with_as_many_as_a_client_can_read() {
+    fn the_errors_of_a_drill_are_truncated_to_the_header_limit() {
         let yaml: String = (0..150).map(|n| format!("{}{n}:\n", "k".repeat(200))).collect();
         let refused = drill(&yaml, &Name::new("pg").unwrap()).unwrap_err();
-        let told: Vec<&str> = refused.message().lines().collect();
-        assert!(told.len() > 10 && told[0].starts_with("line 1: "), "{told:?}");
-        assert_eq!(told[told.len() - 1], format!("and {} more", 100 - (told.len() - 1)));
+        let shown: Vec<&str> = refused.message().lines().collect();
+        assert!(shown.len() > 10 && shown[0].starts_with("line 1: "), "{shown:?}");
+        assert_eq!(shown[shown.len() - 1], format!("and {} more", 100 - (shown.len() - 1)));
         // The size of the header list as HTTP/2 counts it (RFC 9113, 6.5.2).
         let answer = refused.into_http::<()>();
         let length: usize =

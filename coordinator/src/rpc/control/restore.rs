@@ -32,7 +32,7 @@ impl Controls {
         request: pb::RestoreRequest,
     ) -> Result<Response<pb::Started>, Status> {
         let state = self.read().await?;
-        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+        if let Some(reply) = Self::stored_reply(&state, request.caller.as_ref()) {
             return Ok(started(&reply, String::new()));
         }
         let service = name("service", &request.service)?;
@@ -59,7 +59,7 @@ impl Controls {
         request: pb::KeptRequest,
     ) -> Result<Response<pb::Started>, Status> {
         let state = self.read().await?;
-        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+        if let Some(reply) = Self::stored_reply(&state, request.caller.as_ref()) {
             return Ok(started(&reply, String::new()));
         }
         let (id, mut state) = (kept_id(&request.id)?, state);
@@ -92,7 +92,7 @@ impl Controls {
         request: pb::KeptRequest,
     ) -> Result<Response<pb::Changed>, Status> {
         let state = self.read().await?;
-        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+        if let Some(reply) = Self::stored_reply(&state, request.caller.as_ref()) {
             return Ok(Response::new(pb::Changed { index: reply.index.0 }));
         }
         let what = deletion(&state, &request.id)?;
@@ -177,7 +177,7 @@ fn started(reply: &Reply, advice: String) -> Response<pb::Started> {
 }
 
 fn invalid(found: Vec<Diagnostic>) -> Status {
-    errors::mistakes(
+    errors::error_list(
         found.into_iter().map(|it| format!("{}: {}; {}", it.path, it.message, it.help)).collect::<Vec<_>>(),
     )
 }

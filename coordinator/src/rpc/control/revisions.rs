@@ -38,7 +38,7 @@ impl Controls {
         let (permit, request) = (self.permit(&request).await?, request.into_inner());
         self.must_lead()?;
         let state = self.read().await?;
-        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+        if let Some(reply) = Self::stored_reply(&state, request.caller.as_ref()) {
             return Ok(Response::new(pb::Changed { index: reply.index.0 }));
         }
         require_format(&state)?;
@@ -106,7 +106,7 @@ impl Controls {
     ) -> Result<Response<pb::Started>, Status> {
         let (permit, state, request) =
             (self.permit(&request).await?, self.read().await?, request.into_inner());
-        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+        if let Some(reply) = Self::stored_reply(&state, request.caller.as_ref()) {
             return Ok(started(&reply));
         }
         let (service, _, Some(kind)) = plan(&state, &permit, &request)? else {

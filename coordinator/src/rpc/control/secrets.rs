@@ -21,7 +21,7 @@ impl Controls {
     ) -> Result<Response<pb::Changed>, Status> {
         let secret = name("name", &request.name)?;
         let state = self.read_for_secrets().await?;
-        if let Some(reply) = Self::answered(&state, request.caller.as_ref()) {
+        if let Some(reply) = Self::stored_reply(&state, request.caller.as_ref()) {
             return Ok(Response::new(pb::Changed { index: reply.index.0 }));
         }
         let value = if request.generate {

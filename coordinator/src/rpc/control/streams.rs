@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn output_that_was_cut_off_does_not_end_as_if_it_were_whole() {
+    async fn truncated_output_ends_with_an_error() {
         let line = LogChunk { data: "hello\n".into(), ..LogChunk::default() };
         let end = LogChunk { end: true, ..LogChunk::default() };
         let whole = passed(vec![line.clone(), end]).await;

@@ -1,6 +1,6 @@
 //! The backup settings: what they add to a spec, their spellings, and their errors.
 
-use muster_coordinator::rpc::validate::{judge, judge_with};
+use muster_coordinator::rpc::validate::{validate_spec, validate_spec_with};
 use muster_core::query::spec_file::Options;
 use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, ServiceBackup};
@@ -13,7 +13,7 @@ fn file(body: &str) -> String {
 }
 
 fn stored(body: &str) -> PlatformSpec {
-    judge(&file(body)).unwrap_or_else(|found| panic!("{body}: {found:?}")).spec
+    validate_spec(&file(body)).unwrap_or_else(|found| panic!("{body}: {found:?}")).spec
 }
 
 fn name(text: &str) -> Name {
@@ -65,13 +65,17 @@ fn the_network_avoids_other_subnets_and_keeps_its_own() {
     assert_eq!(subnet(&present), "172.29.60.0/22");
     for body in [REPOSITORY, ""] {
         let options = Options { present: Some(&present), ..Options::default() };
-        assert_eq!(subnet(&judge_with(&file(body), &options).unwrap().spec), "172.29.60.0/22", "{body}");
+        assert_eq!(
+            subnet(&validate_spec_with(&file(body), &options).unwrap().spec),
+            "172.29.60.0/22",
+            "{body}"
+        );
     }
 }
 
 /// The first error of a file has this path and line, and says this.
 fn assert_refused(body: &str, path: &str, line: u64, says: &str) {
-    let found = judge(&file(body)).err().unwrap_or_else(|| panic!("accepted: {body}")).remove(0);
+    let found = validate_spec(&file(body)).err().unwrap_or_else(|| panic!("accepted: {body}")).remove(0);
     assert_eq!((found.path.as_str(), found.line), (path, line), "{body}: {found:?}");
     let text = format!("{} {}", found.message, found.help);
     assert!(text.contains(says) && !text.contains("hunter2"), "{body}: {text}");

@@ -54,7 +54,7 @@ fn bombs() -> Vec<(&'static str, String)> {
 }
 
 #[test]
-fn bombs_are_refused_quickly_and_in_words() {
+fn bombs_are_refused_quickly_with_a_diagnostic() {
     for (name, yaml) in bombs() {
         let found = verdict(&yaml).unwrap_or_else(|why| panic!("{name}: {why}"));
         sample("bomb", name, "", &found);
@@ -147,7 +147,7 @@ fn noisy(noise: &mut Noise, files: &[(String, String)]) -> String {
 }
 
 #[test]
-fn noise_never_panics_and_is_judged_quickly() {
+fn random_input_is_validated_quickly_without_a_panic() {
     let seed = std::env::var("MUSTER_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(7);
     let files = valid();
     let mut refused = 0;

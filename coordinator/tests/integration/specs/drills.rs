@@ -1,6 +1,6 @@
 //! Scheduled drills in a spec: their stored form, and their errors.
 
-use muster_coordinator::rpc::validate::judge;
+use muster_coordinator::rpc::validate::validate_spec;
 use muster_model::spec::ScheduledDrill;
 
 use super::schema::Editor;
@@ -10,7 +10,7 @@ fn file(drill: &str) -> String {
 }
 
 fn stored(drill: &str) -> ScheduledDrill {
-    let spec = judge(&file(drill)).unwrap_or_else(|found| panic!("{drill}: {found:?}")).spec;
+    let spec = validate_spec(&file(drill)).unwrap_or_else(|found| panic!("{drill}: {found:?}")).spec;
     assert_eq!(Editor::new().complaint(&file(drill)), None);
     spec.drills.into_values().next().expect("one drill")
 }
@@ -42,7 +42,7 @@ fn an_error_names_its_field_its_line_and_the_fix() {
         ("name", "other", "remove it"),
     ] {
         let drill = format!("kill-primary:\n    service: db\n    schedule: daily\n    {field}: {value}");
-        let found = judge(&file(&drill)).expect_err(&drill).remove(0);
+        let found = validate_spec(&file(&drill)).expect_err(&drill).remove(0);
         assert_eq!(
             (found.path.clone(), found.line),
             (format!("drills.kill-primary.{field}"), 9),
@@ -58,6 +58,6 @@ fn an_error_names_its_field_its_line_and_the_fix() {
         ("freeze: {service: db}", "drills.freeze"),
         ("freeze: daily", "drills.freeze"),
     ] {
-        assert_eq!(judge(&file(drill)).expect_err(drill)[0].path, path);
+        assert_eq!(validate_spec(&file(drill)).expect_err(drill)[0].path, path);
     }
 }

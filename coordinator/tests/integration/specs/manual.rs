@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use muster_coordinator::rpc::validate::judge;
+use muster_coordinator::rpc::validate::validate_spec;
 
 fn pages(path: &Path) -> Vec<PathBuf> {
     match std::fs::read_dir(path) {
@@ -33,7 +33,7 @@ fn every_example_spec_is_valid() {
         let blocks = text.split("\n```yaml\n").skip(1).filter_map(|rest| rest.split("```").next());
         for spec in blocks.filter_map(spec_of) {
             checked += 1;
-            let errors = judge(&spec).err().unwrap_or_default();
+            let errors = validate_spec(&spec).err().unwrap_or_default();
             invalid.extend(
                 errors.iter().map(|error| format!("{}: {}: {}", page.display(), error.path, error.message)),
             );

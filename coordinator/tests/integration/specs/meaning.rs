@@ -141,7 +141,7 @@ fn databases() -> Vec<(&'static str, String)> {
 }
 
 #[test]
-fn impossible_meanings_are_refused_at_their_line_with_a_remedy() {
+fn semantic_errors_are_reported_at_their_line_with_a_hint() {
     let mut failures = Vec::new();
     for (name, yaml) in cases() {
         let line = yaml.lines().position(|line| line.ends_with("# <-")).expect("marked") as u64 + 1;

@@ -21,7 +21,7 @@ use std::panic::catch_unwind;
 use std::path::Path;
 use std::time::Duration;
 
-use muster_coordinator::rpc::validate::judge;
+use muster_coordinator::rpc::validate::validate_spec;
 use muster_model::spec::PlatformSpec;
 use muster_model::view::Diagnostic;
 use serde_json::Value;
@@ -61,7 +61,7 @@ fn cpu_time() -> Duration {
 /// The diagnostics of a file, if any. Fails if validation panics or is too slow.
 fn verdict(yaml: &str) -> Result<Option<Vec<Diagnostic>>, String> {
     let began = cpu_time();
-    let verdict = catch_unwind(|| judge(yaml).err()).map_err(|_| "panicked".to_owned())?;
+    let verdict = catch_unwind(|| validate_spec(yaml).err()).map_err(|_| "panicked".to_owned())?;
     let took = cpu_time() - began;
     if took > TIME_MAX { Err(format!("took {took:?}")) } else { Ok(verdict) }
 }
@@ -69,7 +69,7 @@ fn verdict(yaml: &str) -> Result<Option<Vec<Diagnostic>>, String> {
 /// The stored spec or the errors, without their lines.
 fn outcome(yaml: &str) -> Result<PlatformSpec, BTreeSet<String>> {
     let messages = |found: Vec<Diagnostic>| found.into_iter().map(|one| one.message).collect();
-    judge(yaml).map(|parsed| parsed.spec).map_err(messages)
+    validate_spec(yaml).map(|parsed| parsed.spec).map_err(messages)
 }
 
 /// Checks that the diagnostics have a hint and name an expected line and suggestion. Returns the first defect.
@@ -106,7 +106,7 @@ struct Count {
 }
 
 /// Validates every mutation. Returns the counts per class, and the failures.
-fn judge_all(mutations: &[Mutation], used: &mut [bool]) -> (BTreeMap<&'static str, Count>, Vec<String>) {
+fn validate_all(mutations: &[Mutation], used: &mut [bool]) -> (BTreeMap<&'static str, Count>, Vec<String>) {
     let (mut counts, mut failures) = (BTreeMap::<_, Count>::new(), Vec::new());
     for mutation in mutations {
         let Mutation { class, path, how, yaml, lines, suggest, same_as } = mutation;
@@ -137,15 +137,15 @@ fn judge_all(mutations: &[Mutation], used: &mut [bool]) -> (BTreeMap<&'static st
 }
 
 #[test]
-fn the_valid_files_are_judged_clean() {
+fn the_valid_files_have_no_diagnostics() {
     let files = valid();
     assert!(files.len() >= 4, "{files:?}");
     for (name, text) in files {
-        assert_eq!(judge(&text).err(), None, "{name}");
+        assert_eq!(validate_spec(&text).err(), None, "{name}");
         let document = tree(&text).write().0;
         assert_eq!(
-            judge(&document).unwrap().spec,
-            judge(&text).unwrap().spec,
+            validate_spec(&document).unwrap().spec,
+            validate_spec(&text).unwrap().spec,
             "{name}, rewritten:\n{document}"
         );
     }
@@ -156,13 +156,13 @@ fn tree(text: &str) -> Node {
 }
 
 #[test]
-fn every_field_made_wrong_is_refused_at_its_line_with_a_remedy() {
+fn every_mutation_is_reported_at_its_line_with_a_hint() {
     let mut used = vec![false; allowed::RULES.len()];
     let mut failures = Vec::new();
     let mut totals = BTreeMap::<&str, Count>::new();
     // The profiles resemble the examples, so they are not mutated.
     for (name, text) in valid().into_iter().filter(|(name, _)| !name.contains("profiles")) {
-        let (counts, wrong) = judge_all(&mutate::all(&tree(&text)), &mut used);
+        let (counts, wrong) = validate_all(&mutate::all(&tree(&text)), &mut used);
         failures.extend(
             wrong.into_iter().map(|why| format!("{}: {why}", name.rsplit('/').next().unwrap_or_default())),
         );

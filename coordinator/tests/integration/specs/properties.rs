@@ -1,6 +1,6 @@
 //! Property tests of full validation: a damaged file is either accepted, or rejected with a position and a hint.
 
-use muster_coordinator::rpc::validate::judge;
+use muster_coordinator::rpc::validate::validate_spec;
 use muster_property::{Target, json, text};
 
 const WORDS: [&str; 26] = [
@@ -33,9 +33,9 @@ const WORDS: [&str; 26] = [
 ];
 
 fn try_out(yaml: &str) -> bool {
-    match judge(yaml) {
+    match validate_spec(yaml) {
         Ok(read) => {
-            assert_eq!(judge(yaml).expect("judged once").spec, read.spec);
+            assert_eq!(validate_spec(yaml).expect("judged once").spec, read.spec);
             true
         }
         Err(found) => {
@@ -51,7 +51,7 @@ fn try_out(yaml: &str) -> bool {
 }
 
 #[test]
-fn damaged_files_are_judged() {
+fn damaged_files_are_accepted_or_diagnosed() {
     let target = Target::new("judge", env!("CARGO_MANIFEST_DIR")).heavy(2);
     let files: Vec<Vec<u8>> = super::valid().into_iter().map(|(_, text)| text.into_bytes()).collect();
     target.holds(text::damaged(files, &WORDS), |yaml| {
@@ -60,7 +60,7 @@ fn damaged_files_are_judged() {
 }
 
 #[test]
-fn files_with_wrong_values_are_judged() {
+fn files_with_wrong_values_are_accepted_or_diagnosed() {
     let target = Target::new("judge-values", env!("CARGO_MANIFEST_DIR")).heavy(2);
     let document =
         |text: &str| muster_spec::parse_document::<serde_json::Value>(text).expect("a valid file").0;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use boon::{Compiler, SchemaIndex, Schemas};
-use muster_coordinator::rpc::validate::judge;
+use muster_coordinator::rpc::validate::validate_spec;
 use serde_json::Value;
 
 use super::{mutate, tree, valid};
@@ -62,7 +62,7 @@ fn what_is_valid_fits_the_schema() {
 }
 
 #[test]
-fn what_is_wrong_at_first_sight_does_not_fit() {
+fn obvious_errors_violate_the_schema() {
     let editor = Editor::new();
     let file = |services: &str| format!("muster: 1\nplatform: p\nservices:\n{services}");
     let wrong = [
@@ -100,21 +100,21 @@ fn what_is_wrong_at_first_sight_does_not_fit() {
         file("  a: {kind: redis, place: {spread: rack}}\n"),
     ];
     for yaml in &wrong {
-        assert!(judge(yaml).is_err(), "the judge accepts {yaml}");
+        assert!(validate_spec(yaml).is_err(), "the judge accepts {yaml}");
         assert!(editor.complaint(yaml).is_some(), "the schema accepts {yaml}");
     }
 }
 
 /// False errors in an editor are worse than no schema. Also prints how many of the validator's errors the schema detects.
 #[test]
-fn the_schema_is_never_stricter_than_the_judge() {
+fn the_schema_is_never_stricter_than_the_validator() {
     let editor = Editor::new();
     let mut seen = BTreeMap::<&str, (u32, u32)>::new();
     let mut stricter = Vec::new();
     for (name, yaml) in valid().into_iter().filter(|(name, _)| !name.contains("profiles")) {
         for mutation in mutate::all(&tree(&yaml)) {
             let complaint = editor.complaint(&mutation.yaml);
-            if judge(&mutation.yaml).is_ok() {
+            if validate_spec(&mutation.yaml).is_ok() {
                 let path = &mutation.path;
                 stricter.extend(complaint.map(|why| format!("{name}: {path}: {}: {why}", mutation.how)));
                 continue;

@@ -1,6 +1,6 @@
 //! The spellings of Compose and Kubernetes give the same stored spec as Muster's own, or an error that names the cause.
 
-use muster_coordinator::rpc::validate::judge;
+use muster_coordinator::rpc::validate::validate_spec;
 use muster_core::model::drill::DrillSpec;
 use muster_model::spec::PlatformSpec;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ fn file(kind: &str, fields: &str) -> String {
 }
 
 fn stored(yaml: &str) -> PlatformSpec {
-    judge(yaml).unwrap_or_else(|found| panic!("{yaml}{found:?}")).spec
+    validate_spec(yaml).unwrap_or_else(|found| panic!("{yaml}{found:?}")).spec
 }
 
 /// Adds the settings that every new engine or gateway is stored with.
@@ -169,7 +169,7 @@ fn another_spelling_is_stored_like_the_canonical_one_and_fits_the_schema() {
         add_pins(&mut document);
         let wanted: PlatformSpec = serde_json::from_value(document).unwrap();
         for yaml in [other, canonical] {
-            match judge(&yaml) {
+            match validate_spec(&yaml) {
                 Ok(parsed) if parsed.spec == wanted => {}
                 Ok(parsed) => failures.push(format!("{yaml}stored as {}", json!(parsed.spec.services))),
                 Err(found) => failures.push(format!("{yaml}{found:?}")),
@@ -256,7 +256,7 @@ fn what_is_ambiguous_or_foreign_is_refused_with_its_cause() {
     let mut failures = Vec::new();
     for (kind, fields, told) in REFUSED {
         let yaml = file(kind, fields);
-        let found = judge(&yaml).err().unwrap_or_default();
+        let found = validate_spec(&yaml).err().unwrap_or_default();
         let last = yaml.lines().count() as u64;
         if !matches!(&found[..], [one] if one.line == last && format!("{} {}", one.message, one.help).contains(told))
         {
@@ -273,7 +273,7 @@ fn a_compose_file_or_a_manifest_gets_one_error() {
         ("x-a: &a {build: .}\nservices:\n  web:\n    <<: *a\n", "muster import compose"),
         ("apiVersion: apps/v1\nkind: Deployment\n", "muster init"),
     ] {
-        let found = judge(yaml).unwrap_err();
+        let found = validate_spec(yaml).unwrap_err();
         assert!(found.len() == 1 && found[0].help.contains(told), "{found:?}");
     }
 }

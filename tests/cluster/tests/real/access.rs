@@ -3,7 +3,7 @@
 
 use muster_cluster_tests::agent::{Agent, Session};
 use muster_cluster_tests::cluster::Cluster;
-use muster_cluster_tests::operator::{ANSWER, Operator};
+use muster_cluster_tests::operator::{Operator, RPC_TIMEOUT};
 use muster_cluster_tests::wait::{bounded, until};
 use muster_model::ids::Generation;
 use muster_model::observed::{ContainerState, MemberStatus};
@@ -41,13 +41,16 @@ async fn tried(channel: &Channel) -> Vec<(&'static str, Status)> {
     let mut answers = Vec::new();
     let mut note = |what, code: Option<Status>| answers.push((what, code.unwrap_or_else(|| Status::ok(""))));
     let spec = || pb::SpecRequest { caller: None, yaml: SPEC.to_owned(), at: 0, ..Default::default() };
-    note("Status", within(ANSWER, control.status(pb::StatusRequest::default())).await.err());
-    note("Conn", within(ANSWER, control.conn(pb::ConnRequest::default())).await.err());
-    note("Apply", within(ANSWER, control.apply(spec())).await.err());
-    note("CreateToken", within(ANSWER, control.create_token(pb::CreateTokenRequest::default())).await.err());
-    note("Audit", within(ANSWER, control.audit(pb::EventsRequest::default())).await.err());
-    note("Append", within(ANSWER, raft.append(raft::Message::default())).await.err());
-    note("Propose", within(ANSWER, raft.propose(raft::ProposeRequest::default())).await.err());
+    note("Status", within(RPC_TIMEOUT, control.status(pb::StatusRequest::default())).await.err());
+    note("Conn", within(RPC_TIMEOUT, control.conn(pb::ConnRequest::default())).await.err());
+    note("Apply", within(RPC_TIMEOUT, control.apply(spec())).await.err());
+    note(
+        "CreateToken",
+        within(RPC_TIMEOUT, control.create_token(pb::CreateTokenRequest::default())).await.err(),
+    );
+    note("Audit", within(RPC_TIMEOUT, control.audit(pb::EventsRequest::default())).await.err());
+    note("Append", within(RPC_TIMEOUT, raft.append(raft::Message::default())).await.err());
+    note("Propose", within(RPC_TIMEOUT, raft.propose(raft::ProposeRequest::default())).await.err());
     answers
 }
 
@@ -153,7 +156,7 @@ async fn an_agent_changes_nothing_on_another_host() {
         .await;
         let request = pb::SpecRequest { caller: None, yaml: SPEC.to_owned(), at: 0, ..Default::default() };
         let applied = until("the spec is applied", async || {
-            within(ANSWER, cluster.operator(0).control().apply(request.clone())).await
+            within(RPC_TIMEOUT, cluster.operator(0).control().apply(request.clone())).await
         });
         let applied = applied.await.into_inner();
         let why = [applied.diagnostics, applied.plan].map(|json| String::from_utf8_lossy(&json).into_owned());

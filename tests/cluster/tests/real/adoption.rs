@@ -12,7 +12,7 @@ use muster_model::observed::{Condition, FOUND_MEMBERS};
 use muster_proto::control as pb;
 use muster_runtime::rpc::within;
 
-use muster_cluster_tests::operator::ANSWER;
+use muster_cluster_tests::operator::RPC_TIMEOUT;
 
 const SPEC: &str = "
 muster: 1
@@ -21,7 +21,7 @@ services:
   pg-main: { kind: postgres, mode: single }
 ";
 
-async fn wish(cluster: &Cluster, adopt: bool) -> JoinOptions {
+async fn options(cluster: &Cluster, adopt: bool) -> JoinOptions {
     JoinOptions {
         coordinators: vec![cluster.nodes[0].address.to_string()],
         token: cluster.token("host").await,
@@ -42,7 +42,7 @@ async fn a_host_of_a_lost_platform_is_adopted_by_the_rebuilt_one() {
     bounded(Box::pin(async {
         let lost = Cluster::single().await;
         let state = lost.path().join("agent");
-        let first = join(&state, wish(&lost, false).await).await.expect("joins");
+        let first = join(&state, options(&lost, false).await).await.expect("joins");
         let kept = ["plan.json", "ledger.json", "wg.key"].map(|file| state.join(file));
         for file in &kept[..2] {
             std::fs::write(file, format!("what {} held", file.display())).expect("a file");
@@ -50,9 +50,9 @@ async fn a_host_of_a_lost_platform_is_adopted_by_the_rebuilt_one() {
         let before = kept.each_ref().map(|file| read(file));
 
         let rebuilt = Cluster::single().await;
-        let refused = join(&state, wish(&rebuilt, false).await).await.expect_err("joined already");
+        let refused = join(&state, options(&rebuilt, false).await).await.expect_err("joined already");
         assert!(refused.to_string().contains("--adopt"), "{refused:#}");
-        let second = join(&state, wish(&rebuilt, true).await).await.expect("is adopted");
+        let second = join(&state, options(&rebuilt, true).await).await.expect("is adopted");
         assert_eq!(second.host, first.host, "the key is the host");
         assert_ne!(second.platform_id, first.platform_id);
         assert!(second.adopted);
@@ -74,8 +74,10 @@ async fn a_host_of_a_lost_platform_is_adopted_by_the_rebuilt_one() {
         })
         .await;
         let request = pb::SpecRequest { caller: None, yaml: SPEC.to_owned(), at: 0, ..Default::default() };
-        let plan =
-            within(ANSWER, rebuilt.operator(0).control().plan(request)).await.expect("a plan").into_inner();
+        let plan = within(RPC_TIMEOUT, rebuilt.operator(0).control().plan(request))
+            .await
+            .expect("a plan")
+            .into_inner();
         let plan = String::from_utf8_lossy(&plan.plan).into_owned();
         assert!(plan.contains("h1 running members of another platform"), "{plan}");
     }))

@@ -11,7 +11,7 @@ use hyper::body::Frame;
 use muster_cluster_tests::agent::Agent;
 use muster_cluster_tests::cluster::Cluster;
 use muster_cluster_tests::node::Node;
-use muster_cluster_tests::operator::{ANSWER, Operator};
+use muster_cluster_tests::operator::{Operator, RPC_TIMEOUT};
 use muster_cluster_tests::wait::{alone, bounded, until};
 use muster_model::view::Diagnostic;
 use muster_proto::agents::from_agent;
@@ -48,7 +48,7 @@ fn request(encoding: Option<&str>, body: Body) -> http::Request<Body> {
 
 /// Sends a [`request`] and returns its status code.
 async fn raw(channel: &Channel, encoding: Option<&str>, body: Body) -> Refused {
-    let asked = tokio::time::timeout(ANSWER, channel.clone().oneshot(request(encoding, body))).await;
+    let asked = tokio::time::timeout(RPC_TIMEOUT, channel.clone().oneshot(request(encoding, body))).await;
     let reply = asked.expect("an answer in time").ok()?;
     let code = |headers: &http::HeaderMap| {
         headers.get("grpc-status").map(|status| Code::from_bytes(status.as_bytes()))
@@ -57,7 +57,7 @@ async fn raw(channel: &Channel, encoding: Option<&str>, body: Body) -> Refused {
         return Some(code);
     }
     let rest =
-        tokio::time::timeout(ANSWER, reply.into_body().collect()).await.expect("an end in time").ok()?;
+        tokio::time::timeout(RPC_TIMEOUT, reply.into_body().collect()).await.expect("an end in time").ok()?;
     rest.trailers().and_then(code)
 }
 
@@ -83,7 +83,7 @@ fn trickle() -> Body {
 }
 
 /// The time to open a new connection and get a response on it.
-async fn answers_anew(cluster: &Cluster) -> Duration {
+async fn time_new_connection(cluster: &Cluster) -> Duration {
     let begin = Instant::now();
     until("a new connection is served", async || cluster.operator(0).status().await).await;
     begin.elapsed()
@@ -134,7 +134,7 @@ fn grown(node: &Node, before: u64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_length_that_lies_and_a_compressed_message_are_refused_before_memory_is_taken() {
+async fn false_lengths_and_compressed_messages_are_refused_before_allocation() {
     bounded(Box::pin(async {
         let cluster = Cluster::single().await;
         let channel = cluster.operator(0).channel();
@@ -160,7 +160,7 @@ async fn a_length_that_lies_and_a_compressed_message_are_refused_before_memory_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_messages_without_an_end_are_refused_to_whoever_sends_many() {
+async fn unfinished_large_messages_are_limited_per_caller() {
     bounded(Box::pin(async {
         let cluster = Cluster::single().await;
         let (node, early) = (&cluster.nodes[0], cluster.operator(0));
@@ -190,7 +190,7 @@ async fn long_messages_without_an_end_are_refused_to_whoever_sends_many() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_silent_connections_and_slow_streams_keep_nobody_out() {
+async fn idle_connections_and_slow_streams_do_not_block_other_clients() {
     alone(Box::pin(async {
         let cluster = Cluster::single().await;
         let (node, early) = (&cluster.nodes[0], cluster.operator(0));
@@ -210,7 +210,7 @@ async fn a_thousand_silent_connections_and_slow_streams_keep_nobody_out() {
         println!("99 of 100 answers within {calm:?} before, within {flooded:?} meanwhile");
         assert!(flooded <= NOISE.max(2 * calm), "99 of 100 answers within {flooded:?}, before {calm:?}");
         let held = thousand_silent(node).await;
-        let took = answers_anew(&cluster).await;
+        let took = time_new_connection(&cluster).await;
         assert!(
             took < Duration::from_secs(3),
             "a new connection took {took:?} beside one address that is silent"
@@ -219,7 +219,7 @@ async fn a_thousand_silent_connections_and_slow_streams_keep_nobody_out() {
         assert!(streams.len() >= 900, "only {} slow streams were open", streams.len());
         streams.abort_all();
         drop((held, slow));
-        assert!(answers_anew(&cluster).await < Duration::from_secs(5));
+        assert!(time_new_connection(&cluster).await < Duration::from_secs(5));
         let growth = grown(node, before);
         assert!(growth < 4 * GROWTH_MAX, "{growth} MiB more after 1,000 connections and 1,000 streams");
     }))
@@ -227,7 +227,7 @@ async fn a_thousand_silent_connections_and_slow_streams_keep_nobody_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silence_from_many_addresses_ends_by_itself() {
+async fn idle_connections_from_many_addresses_time_out() {
     bounded(Box::pin(async {
         let cluster = Cluster::single().await;
         let (node, early) = (&cluster.nodes[0], cluster.operator(0));
@@ -238,7 +238,7 @@ async fn silence_from_many_addresses_ends_by_itself() {
         }
         early.status().await.expect("an open connection is served");
         // All handshake slots are in use, and each is released after five seconds.
-        let took = answers_anew(&cluster).await;
+        let took = time_new_connection(&cluster).await;
         assert!(
             took < Duration::from_secs(12),
             "a new connection took {took:?} beside {} silent ones",
@@ -272,7 +272,7 @@ async fn streams_that_are_reset_as_fast_as_they_open_end_their_connection() {
         }
         assert!(opened >= 1_000, "only {opened} streams");
         assert!(worst < Duration::from_secs(2), "an answer took {worst:?}");
-        assert!(answers_anew(&cluster).await < Duration::from_secs(5));
+        assert!(time_new_connection(&cluster).await < Duration::from_secs(5));
         let growth = grown(node, before);
         assert!(growth < 2 * GROWTH_MAX, "{growth} MiB more after {opened} streams");
     }))
@@ -296,16 +296,16 @@ async fn without_file_descriptors_it_waits_and_then_serves_again() {
         prlimit(Pid::from_raw(pid), Resource::Nofile, few).expect("a limit can be set");
         let held = silent(2, 100, node.address).await;
         until("it says that it cannot accept", async || {
-            let said = node.said();
+            let said = node.output();
             if said.contains("cannot accept connections") { Ok(()) } else { Err(said.len()) }
         })
         .await;
         early.status().await.expect("an open connection is served");
         drop(held);
-        let took = answers_anew(&cluster).await;
+        let took = time_new_connection(&cluster).await;
         assert!(took < Duration::from_secs(15), "it took {took:?}");
         assert!(node.pid().is_some_and(|now| i32::try_from(now) == Ok(pid)), "it runs on");
-        let lines = node.said().lines().filter(|line| line.contains("cannot accept")).count();
+        let lines = node.output().lines().filter(|line| line.contains("cannot accept")).count();
         assert!(lines < 20, "{lines} lines for one lack of files");
     }))
     .await;
@@ -361,7 +361,7 @@ fn oversized() -> Vec<(&'static str, String, &'static str)> {
 /// The error text for applying this spec.
 async fn refusal(mut administrator: ControlClient<Channel>, yaml: String) -> String {
     let request = pb::SpecRequest { caller: None, yaml, at: 0, ..Default::default() };
-    match within(ANSWER, administrator.apply(request)).await {
+    match within(RPC_TIMEOUT, administrator.apply(request)).await {
         Ok(reply) => {
             let mistakes = reply.into_inner().diagnostics;
             let mistakes: Vec<Diagnostic> = serde_json::from_slice(&mistakes).expect("it is refused");
@@ -373,7 +373,7 @@ async fn refusal(mut administrator: ControlClient<Channel>, yaml: String) -> Str
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn specs_without_measure_are_refused_with_the_limit_while_others_are_served() {
+async fn oversized_specs_are_refused_with_the_limit_while_others_are_served() {
     alone(Box::pin(async {
         let cluster = Cluster::single().await;
         let (node, early) = (&cluster.nodes[0], cluster.operator(0));
@@ -435,7 +435,7 @@ const HOSTILE: &[&str] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_writes_lines_or_colours_into_the_log() {
+async fn input_cannot_inject_lines_or_colours_into_the_log() {
     bounded(Box::pin(async {
         let cluster = Cluster::single().await;
         let node = &cluster.nodes[0];
@@ -446,11 +446,11 @@ async fn nobody_writes_lines_or_colours_into_the_log() {
         for text in HOSTILE.iter().map(|text| (*text).to_owned()).chain(["x".repeat(1 << 20)]) {
             let mut identity = IdentityClient::new(agent.channel(at));
             let join = JoinRequest { name: text.clone(), token: text.clone(), ..JoinRequest::default() };
-            within(ANSWER, identity.join(join)).await.expect_err("no name of a host");
+            within(RPC_TIMEOUT, identity.join(join)).await.expect_err("no name of a host");
             let yaml = format!("muster: 1\nplatform: {}\n", serde_json::json!(text));
             drop(
                 within(
-                    ANSWER,
+                    RPC_TIMEOUT,
                     operator.control().plan(pb::SpecRequest {
                         caller: None,
                         yaml,
@@ -467,7 +467,7 @@ async fn nobody_writes_lines_or_colours_into_the_log() {
             assert!(session.send(from_agent::Message::Report(report.into())).await, "the session is over");
         }
         until("all of it was logged", async || {
-            let said = node.said();
+            let said = node.output();
             let count = said.lines().filter(|line| line.contains("cannot decode an agent's report")).count();
             if count > HOSTILE.len() && said.contains("FORGED") { Ok(()) } else { Err(count) }
         })
@@ -475,7 +475,7 @@ async fn nobody_writes_lines_or_colours_into_the_log() {
         let context = cluster.context.clone();
         let shown = cluster.cli(&context, &["audit", "--tail", "1000"]).await;
         assert!(shown.ok, "{shown:?}");
-        for (what, text) in [("the log", node.said()), ("muster audit", shown.out)] {
+        for (what, text) in [("the log", node.output()), ("muster audit", shown.out)] {
             assert!(!text.is_empty(), "{what} is empty");
             for line in text.lines() {
                 assert!(!line.starts_with("FORGED"), "{what} has a line of an attacker's: {line}");
@@ -496,7 +496,9 @@ async fn names_that_break_out_of_files_and_statements_are_refused() {
         let plan = async |service: String| {
             let yaml = format!("muster: 1\nplatform: shop\nservices:\n{service}");
             let request = pb::SpecRequest { caller: None, yaml, at: 0, ..Default::default() };
-            within(ANSWER, operator.control().plan(request)).await.map(|reply| reply.into_inner().diagnostics)
+            within(RPC_TIMEOUT, operator.control().plan(request))
+                .await
+                .map(|reply| reply.into_inner().diagnostics)
         };
         let mut tried = 0;
         for hostile in HOSTILE {
@@ -504,17 +506,17 @@ async fn names_that_break_out_of_files_and_statements_are_refused() {
             // An absolute path is valid here, because it is inside the container.
             let absolute = hostile.starts_with('/');
             for field in FIELDS.iter().filter(|field| !(absolute && field.contains(PATH))) {
-                let judged = plan(field.replace('@', &text)).await.expect("an answer");
-                assert!(!judged.is_empty(), "accepted: {}", field.replace('@', &text));
+                let diagnostics = plan(field.replace('@', &text)).await.expect("an answer");
+                assert!(!diagnostics.is_empty(), "accepted: {}", field.replace('@', &text));
                 tried += 1;
             }
         }
         assert!(tried > 200, "only {tried} tried");
         for field in FIELDS {
             let good = if field.contains(PATH) { "/data/good" } else { "good" };
-            let judged = plan(field.replace('@', good)).await;
-            let judged = judged.expect("an answer");
-            assert!(judged.is_empty(), "{field}: {}", String::from_utf8_lossy(&judged));
+            let diagnostics = plan(field.replace('@', good)).await;
+            let diagnostics = diagnostics.expect("an answer");
+            assert!(diagnostics.is_empty(), "{field}: {}", String::from_utf8_lossy(&diagnostics));
         }
     }))
     .await;

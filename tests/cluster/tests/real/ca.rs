@@ -70,7 +70,7 @@ async fn old_operator(cluster: &Cluster, context: &Path, at: usize) -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sessions_go_on_and_certificates_of_the_ca_before_end() {
+async fn a_rotation_keeps_sessions_and_invalidates_old_certificates() {
     bounded(Box::pin(async {
         let cluster = Cluster::three().await;
         let leader = cluster.leader().await;
@@ -160,7 +160,7 @@ async fn sessions_go_on_and_certificates_of_the_ca_before_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_goes_on_under_another_leader_and_without_a_host_that_is_gone() {
+async fn a_rotation_continues_under_a_new_leader_and_without_a_lost_host() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
         let leader = cluster.leader().await;
@@ -205,7 +205,7 @@ async fn it_goes_on_under_another_leader_and_without_a_host_that_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_coordinator_that_was_away_follows_although_one_leads_that_came_meanwhile() {
+async fn a_returning_coordinator_catches_up_although_the_leader_joined_in_its_absence() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
         join(&cluster, 0, "h1").await;

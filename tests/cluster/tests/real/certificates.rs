@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use muster_cluster_tests::agent::Agent;
 use muster_cluster_tests::cluster::Cluster;
-use muster_cluster_tests::operator::{ANSWER, Operator};
+use muster_cluster_tests::operator::{Operator, RPC_TIMEOUT};
 use muster_cluster_tests::wait::{bounded, until};
 use muster_proto::control::control_client::ControlClient;
 use muster_proto::control::{EventsRequest, StatusRequest};
@@ -34,7 +34,7 @@ async fn shown(cluster: &Cluster) -> Vec<PeerCertificate> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn short_lives_are_renewed_and_an_expired_agent_can_only_renew() {
+async fn short_lived_certificates_are_renewed_and_an_expired_agent_can_only_renew() {
     bounded(Box::pin(async {
         let life = Duration::from_secs(9);
         let cluster = Cluster::three_with_life(Some(life.as_secs())).await;
@@ -94,7 +94,8 @@ async fn short_lives_are_renewed_and_an_expired_agent_can_only_renew() {
 /// Opens an event stream. The future yields the time at which it ended, even if it is awaited later.
 pub async fn follow(operator: &Operator) -> impl Future<Output = Instant> + use<> {
     let request = EventsRequest { from: 0, tail: 1, follow: true, allow_stale: false };
-    let mut stream = within(ANSWER, operator.control().events(request)).await.expect("events").into_inner();
+    let mut stream =
+        within(RPC_TIMEOUT, operator.control().events(request)).await.expect("events").into_inner();
     let mut open = JoinSet::new();
     open.spawn(async move {
         while let Ok(Some(_)) = stream.message().await {}

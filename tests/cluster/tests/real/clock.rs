@@ -41,7 +41,7 @@ async fn a_clock_that_was_ahead_lets_no_token_expire_at_once() {
         // Until startup has finished, SIGTERM is not handled.
         cluster.token("host").await;
         for clock in [Some("+3h"), None] {
-            assert!(cluster.nodes[0].terminate().await.success(), "{}", cluster.nodes[0].said());
+            assert!(cluster.nodes[0].terminate().await.success(), "{}", cluster.nodes[0].output());
             cluster.nodes[0].clock = clock;
             cluster.nodes[0].start();
             cluster.token("host").await;
@@ -66,7 +66,7 @@ async fn hours_ahead(cluster: &Cluster) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_step_of_a_clock_is_followed_only_with_most_coordinators() {
+async fn a_large_clock_step_needs_a_majority_of_coordinators() {
     if programs::faketime().is_none() {
         muster_property::skipped!("a long step of a clock: needs the package faketime");
         return;
@@ -74,7 +74,7 @@ async fn a_long_step_of_a_clock_is_followed_only_with_most_coordinators() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
         for node in &mut cluster.nodes {
-            assert!(node.terminate().await.success(), "{}", node.said());
+            assert!(node.terminate().await.success(), "{}", node.output());
             node.clock_file = Some(node.dir.with_extension("clock"));
             set_clock(node, "+0");
             node.start();
@@ -83,11 +83,11 @@ async fn a_long_step_of_a_clock_is_followed_only_with_most_coordinators() {
         set_clock(leader, "+10y");
         assert_eq!(hours_ahead(&cluster).await, 0);
         let doubts = async || {
-            leader.said().contains("no majority of coordinators confirms").then_some(()).ok_or("not yet")
+            leader.output().contains("no majority of coordinators confirms").then_some(()).ok_or("not yet")
         };
         until("it has asked the others", doubts).await;
         assert_eq!(hours_ahead(&cluster).await, 0);
-        assert!(!leader.said().contains("renewed this coordinator's certificate"), "{}", leader.said());
+        assert!(!leader.output().contains("renewed this coordinator's certificate"), "{}", leader.output());
 
         cluster.nodes.iter().for_each(|node| set_clock(node, "+3h"));
         until("the step of all is followed", async || match hours_ahead(&cluster).await {
@@ -108,7 +108,7 @@ async fn after_two_months_off_it_elects_renews_and_serves() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
         for node in &mut cluster.nodes {
-            assert!(node.terminate().await.success(), "{}", node.said());
+            assert!(node.terminate().await.success(), "{}", node.output());
             node.clock = Some("+60d");
             node.start();
         }

@@ -26,7 +26,7 @@ async fn with_host(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_becomes_three_and_five_and_one_again_while_changes_go_on() {
+async fn the_group_grows_to_five_and_shrinks_to_one_under_load() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::single().await;
         with_host(&cluster).await;
@@ -72,7 +72,7 @@ async fn one_becomes_three_and_five_and_one_again_while_changes_go_on() {
                 let removed = remove(&cluster, name).await;
                 assert!(removed.ok, "{name}: {removed:?}");
                 let code = cluster.nodes[at].ended().await;
-                let said = cluster.nodes[at].said();
+                let said = cluster.nodes[at].output();
                 assert_eq!(code, Some(78), "{said}");
                 assert!(said.contains("was removed from platform shop"), "{said}");
                 let again = cluster.nodes[at].run_to_end().await;
@@ -105,7 +105,7 @@ async fn cli(home: &Path, context: &Path, words: &[&str]) -> Ended {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_coordinator_is_replaced_and_its_ghost_stops_by_itself() {
+async fn a_dead_coordinator_is_replaced_and_stops_if_it_returns() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
         let leader = cluster.leader().await;
@@ -127,7 +127,7 @@ async fn a_dead_coordinator_is_replaced_and_its_ghost_stops_by_itself() {
 
         // The removed coordinator restarts with its old directory.
         cluster.nodes[dead].start();
-        assert_eq!(cluster.nodes[dead].ended().await, Some(78), "{}", cluster.nodes[dead].said());
+        assert_eq!(cluster.nodes[dead].ended().await, Some(78), "{}", cluster.nodes[dead].output());
         let again = cluster.nodes[dead].run_to_end().await;
         assert!(again.code == Some(78) && again.err.contains("was removed"), "{again:?}");
         assert_eq!(group(&cluster).await.coordinators.len(), 3);
@@ -193,7 +193,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_on_two_machines_and_another_address_are_named() {
+async fn a_duplicated_directory_and_a_changed_address_are_reported() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
         // Start a copy of the directory at another address while the original runs.
@@ -208,11 +208,14 @@ async fn a_directory_on_two_machines_and_another_address_are_named() {
         cluster.nodes[2].kill().await;
         let mut twin = twin;
         twin.start();
-        until("it serves", async || if twin.said().contains("serving") { Ok(()) } else { Err(twin.said()) })
-            .await;
+        until(
+            "it serves",
+            async || if twin.output().contains("serving") { Ok(()) } else { Err(twin.output()) },
+        )
+        .await;
         cluster.nodes[2].start();
-        assert_eq!(twin.ended().await, Some(78), "{}", twin.said());
-        assert!(twin.said().contains("in use on two machines"), "{}", twin.said());
+        assert_eq!(twin.ended().await, Some(78), "{}", twin.output());
+        assert!(twin.output().contains("in use on two machines"), "{}", twin.output());
 
         cluster.nodes[1].kill().await;
         let own = cluster.nodes[1].address.to_string();

@@ -46,7 +46,7 @@ fn spec(number: usize) -> pb::SpecRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_refuses_changes_keeps_beats_and_resumes() {
+async fn a_full_disk_refuses_changes_keeps_heartbeats_and_resumes() {
     if !rustix::process::geteuid().is_root() {
         muster_property::skipped!("a full disk: needs root to mount a small file system");
         return;

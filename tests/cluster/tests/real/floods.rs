@@ -74,7 +74,7 @@ async fn flood(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn floods_of_cheap_frames_keep_nobody_out() {
+async fn floods_of_cheap_frames_do_not_block_other_clients() {
     alone(Box::pin(async {
         let cluster = Cluster::single().await;
         let (node, early) = (&cluster.nodes[0], cluster.operator(0));

@@ -64,7 +64,7 @@ async fn the_platform_outlives_its_leader_and_a_stop_of_all() {
         cluster.nodes[leader].start();
         tokio::time::sleep(Duration::from_secs(4)).await;
         let count = || std::fs::read_dir(&kept).map_or(0, Iterator::count);
-        assert_eq!(count(), 0, "{}", cluster.nodes[leader].said());
+        assert_eq!(count(), 0, "{}", cluster.nodes[leader].output());
         for at in others {
             cluster.nodes[at].start();
         }
@@ -88,7 +88,7 @@ async fn the_platform_outlives_its_leader_and_a_stop_of_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_asked_to_end_hands_over() {
+async fn a_leader_transfers_leadership_on_shutdown() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
         let token = cluster.token("host").await;
@@ -118,7 +118,7 @@ async fn a_leader_that_is_asked_to_end_hands_over() {
             node.terminate().await
         };
         let ((acked, gap), ended) = tokio::join!(changes, stop);
-        assert!(ended.success(), "{ended:?}: {}", cluster.nodes[leader].said());
+        assert!(ended.success(), "{ended:?}: {}", cluster.nodes[leader].output());
         println!("leader asked to end: {acked} changes, longest gap {gap:?}");
         assert!(acked > 5, "{acked}");
         assert!(gap < Duration::from_secs(3), "{gap:?}");
@@ -128,7 +128,7 @@ async fn a_leader_that_is_asked_to_end_hands_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_coordinator_that_cannot_keep_snapshots_still_ends_in_order() {
+async fn a_coordinator_that_cannot_save_snapshots_shuts_down_cleanly() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::single().await;
         let node = &mut cluster.nodes[0];
@@ -138,12 +138,12 @@ async fn a_coordinator_that_cannot_keep_snapshots_still_ends_in_order() {
         std::fs::write(&kept, "in the way").expect("a file can be made there");
         node.start();
         until("it has tried", async || {
-            let said = node.said();
+            let said = node.output();
             if said.contains("cannot save a scheduled snapshot") { Ok(()) } else { Err(said) }
         })
         .await;
         let ended = node.terminate().await;
-        assert!(ended.success(), "{ended:?}: {}", node.said());
+        assert!(ended.success(), "{ended:?}: {}", node.output());
     }))
     .await;
 }
@@ -173,7 +173,7 @@ async fn an_interrupted_first_run_is_finished_by_the_next_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_is_one_process_and_an_empty_log_is_refused() {
+async fn a_locked_directory_and_an_empty_log_are_refused() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::single().await;
         let second = cluster.nodes[0].run_to_end().await;
@@ -198,12 +198,12 @@ async fn a_directory_is_one_process_and_an_empty_log_is_refused() {
         for run in 1..=2 {
             joiner.start();
             until("it serves", async || {
-                if joiner.said().matches("serving").count() >= run { Ok(()) } else { Err(joiner.said()) }
+                if joiner.output().matches("serving").count() >= run { Ok(()) } else { Err(joiner.output()) }
             })
             .await;
             joiner.kill().await;
         }
-        assert!(!joiner.said().contains("lost"), "{}", joiner.said());
+        assert!(!joiner.output().contains("lost"), "{}", joiner.output());
 
         cluster.nodes[0].kill().await;
         let log = cluster.nodes[0].dir.join("log");
@@ -228,7 +228,7 @@ async fn speak(session: &Session, run: &str) {
 }
 
 /// The clone notice in the status, if any. Fails until the status shows this run's report.
-async fn told_of_clones(cluster: &Cluster, run: &str) -> Result<Option<String>, String> {
+async fn clone_notice(cluster: &Cluster, run: &str) -> Result<Option<String>, String> {
     let view = cluster.status(0).await;
     let conditions = &view.hosts[0].conditions;
     if !conditions.iter().any(|condition| condition.code == run) {
@@ -238,7 +238,7 @@ async fn told_of_clones(cluster: &Cluster, run: &str) -> Result<Option<String>, 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_host_and_its_clone_do_not_take_turns_and_are_named_until_one_is_left() {
+async fn a_clone_is_rejected_and_reported_until_it_stops() {
     bounded(Box::pin(async {
         let cluster = Cluster::single().await;
         let at = cluster.nodes[0].address;
@@ -254,14 +254,14 @@ async fn a_host_and_its_clone_do_not_take_turns_and_are_named_until_one_is_left(
         let took = ended.saturating_duration_since(began);
         assert!(took < Duration::from_secs(2), "{took:?}");
         speak(&clone, "clone").await;
-        let told = until("its report is seen", async || told_of_clones(&cluster, "clone").await).await;
+        let told = until("its report is seen", async || clone_notice(&cluster, "clone").await).await;
         assert_eq!(told, None);
 
         // The first run reconnects, which proves that there are two machines.
         let first = agent.session(at, "first").await.expect("its next session");
         speak(&first, "first").await;
         let told = until("the clone is named", async || {
-            told_of_clones(&cluster, "first").await?.ok_or_else(|| "nobody is".to_owned())
+            clone_notice(&cluster, "first").await?.ok_or_else(|| "nobody is".to_owned())
         })
         .await;
         println!("{told}");
@@ -276,14 +276,14 @@ async fn a_host_and_its_clone_do_not_take_turns_and_are_named_until_one_is_left(
         assert!(first.heard().ended.is_none(), "{:?}", first.heard());
 
         // Once the clone has stopped, the notice clears and the host's agent can restart.
-        until("the clone is forgotten", async || match told_of_clones(&cluster, "first").await? {
+        until("the clone is forgotten", async || match clone_notice(&cluster, "first").await? {
             None => Ok(()),
             Some(told) => Err(told),
         })
         .await;
         let again = agent.session(at, "again").await.expect("a session");
         speak(&again, "again").await;
-        let told = until("its report is seen", async || told_of_clones(&cluster, "again").await).await;
+        let told = until("its report is seen", async || clone_notice(&cluster, "again").await).await;
         assert_eq!(told, None);
     }))
     .await;

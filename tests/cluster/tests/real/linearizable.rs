@@ -51,14 +51,14 @@ async fn round(seed: u64) {
     };
     let (_, faults) = tokio::join!(clients, faults);
     let began = std::time::Instant::now();
-    let (known, open) = register.judge().unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
+    let (known, open) = register.verify().unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
     let took = began.elapsed();
     println!("seed {seed}: {known} operations, {open} open, judged in {took:?}; {}", faults.join(", "));
 }
 
 /// Runs `MUSTER_LINEAR_ROUNDS` rounds (default 2), starting at the seed `MUSTER_LINEAR_SEED` (default: the time).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_clients_are_told_could_have_happened_one_after_the_other() {
+async fn client_histories_are_linearizable() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let rounds = number("MUSTER_LINEAR_ROUNDS").unwrap_or(2);
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);

@@ -13,7 +13,7 @@ async fn leader(cluster: &Cluster, asked: usize) -> Result<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_the_others_cannot_connect_to_makes_way() {
+async fn an_unreachable_leader_transfers_leadership() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
         let moved = cluster.leader().await;

@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 use muster_cluster_tests::agent::Agent;
 use muster_cluster_tests::cluster::Cluster;
-use muster_cluster_tests::operator::{ANSWER, Operator};
+use muster_cluster_tests::operator::{Operator, RPC_TIMEOUT};
 use muster_cluster_tests::wait::{bounded, until};
 use muster_model::view::OperatorView;
 use muster_proto::control as pb;
@@ -32,13 +32,13 @@ async fn issue(at: &Operator, serial: u64, key: &NodeKey, role: &str) -> Result<
         name: name.to_string(),
         ..Default::default()
     };
-    Ok(within(ANSWER, at.control().issue_operator(request)).await?.into_inner().certificate_pem)
+    Ok(within(RPC_TIMEOUT, at.control().issue_operator(request)).await?.into_inner().certificate_pem)
 }
 
 async fn revoke(at: &Operator, host: &str, operator: &str) -> Result<usize, Status> {
     let (host, operator) = (host.to_owned(), operator.to_owned());
     let request = pb::RevokeRequest { host, operator, why: "stolen".to_owned() };
-    Ok(within(ANSWER, at.control().revoke(request)).await?.into_inner().serials.len())
+    Ok(within(RPC_TIMEOUT, at.control().revoke(request)).await?.into_inner().serials.len())
 }
 
 fn read(pem: &str) -> PeerCertificate {
@@ -88,7 +88,7 @@ async fn a_repeated_call_is_one_certificate_and_another_key_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_admin_revokes_is_cut_on_every_coordinator() {
+async fn a_revocation_by_an_admin_closes_streams_on_every_coordinator() {
     bounded(Box::pin(async {
         let cluster = Cluster::three().await;
         let leader = cluster.leader().await;

@@ -1,8 +1,8 @@
 //! Protocol negotiation and message size limits.
 
-use muster_cluster_tests::agent::{Agent, said};
+use muster_cluster_tests::agent::{Agent, envelope};
 use muster_cluster_tests::cluster::Cluster;
-use muster_cluster_tests::operator::ANSWER;
+use muster_cluster_tests::operator::RPC_TIMEOUT;
 use muster_cluster_tests::wait::{bounded, until};
 use muster_proto::agents::agents_client::AgentsClient;
 use muster_proto::agents::{AgentHello, Beat, FromAgent, ToAgent, from_agent};
@@ -17,8 +17,8 @@ use tonic::{Code, Status};
 async fn open(agent: &Agent, cluster: &Cluster, first: FromAgent) -> Result<Option<ToAgent>, Status> {
     let outbound = tokio_stream::iter([first]);
     let mut client = AgentsClient::new(agent.channel(cluster.nodes[0].address));
-    let mut inbound = within(ANSWER, client.session(outbound)).await?.into_inner();
-    within(ANSWER, inbound.message()).await
+    let mut inbound = within(RPC_TIMEOUT, client.session(outbound)).await?.into_inner();
+    within(RPC_TIMEOUT, inbound.message()).await
 }
 
 fn names_both(status: &Status) {
@@ -29,7 +29,7 @@ fn names_both(status: &Status) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_common_protocol_or_hello_nothing_is_said() {
+async fn a_session_requires_a_hello_and_a_common_protocol() {
     bounded(Box::pin(async {
         let cluster = Cluster::single().await;
         let at = cluster.nodes[0].address;
@@ -41,20 +41,21 @@ async fn without_a_common_protocol_or_hello_nothing_is_said() {
             protocol_max,
             ..HelloRequest::default()
         };
-        names_both(&within(ANSWER, identity.hello(range(98, 99))).await.expect_err("no overlap"));
-        let agreed = within(ANSWER, identity.hello(range(0, 99))).await.expect("an overlap").into_inner();
+        names_both(&within(RPC_TIMEOUT, identity.hello(range(98, 99))).await.expect_err("no overlap"));
+        let agreed =
+            within(RPC_TIMEOUT, identity.hello(range(0, 99))).await.expect("an overlap").into_inner();
         assert_eq!((agreed.protocol, agreed.platform_name.as_str()), (PROTOCOL_MAX, "shop"));
 
         let hello = |protocol_min, protocol_max, boot: &str| {
             let boot = boot.to_owned();
             let hello = AgentHello { protocol_min, protocol_max, boot, ..AgentHello::default() };
-            said(from_agent::Message::Hello(hello))
+            envelope(from_agent::Message::Hello(hello))
         };
         names_both(&open(&agent, &cluster, hello(98, 99, "boot")).await.expect_err("no overlap"));
         let long = "b".repeat(65);
         let denied = open(&agent, &cluster, hello(1, 1, &long)).await.expect_err("a long name of a boot");
         assert_eq!(denied.code(), Code::InvalidArgument, "{denied}");
-        let beat = said(from_agent::Message::Beat(Beat::default()));
+        let beat = envelope(from_agent::Message::Beat(Beat::default()));
         let denied = open(&agent, &cluster, beat).await.expect_err("no Hello");
         assert_eq!(denied.code(), Code::InvalidArgument, "{denied}");
         assert!(denied.message().contains("must be Hello"), "{denied}");
@@ -64,7 +65,7 @@ async fn without_a_common_protocol_or_hello_nothing_is_said() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_that_are_too_long_are_refused_and_harm_nobody() {
+async fn oversized_messages_are_refused_without_affecting_others() {
     bounded(Box::pin(async {
         let cluster = Cluster::single().await;
         let at = cluster.nodes[0].address;
@@ -72,13 +73,13 @@ async fn messages_that_are_too_long_are_refused_and_harm_nobody() {
         for (length, code) in [(300 << 10, Code::InvalidArgument), (2 << 20, Code::OutOfRange)] {
             let request =
                 pb::SpecRequest { caller: None, yaml: "#".repeat(length), at: 0, ..Default::default() };
-            let refused = within(ANSWER, operator.control().plan(request)).await.expect_err("too long");
+            let refused = within(RPC_TIMEOUT, operator.control().plan(request)).await.expect_err("too long");
             assert_eq!(refused.code(), code, "{length}: {refused}");
         }
         let token = cluster.token("host").await;
         let agent = Agent::join(at, &token, "h1", &cluster.clock()).await.expect("joins");
         let join = JoinRequest { name: "h".repeat(20 << 10), ..JoinRequest::default() };
-        let refused = within(ANSWER, IdentityClient::new(agent.channel(at)).join(join)).await;
+        let refused = within(RPC_TIMEOUT, IdentityClient::new(agent.channel(at)).join(join)).await;
         assert_eq!(refused.expect_err("too long").code(), Code::OutOfRange);
 
         let session = agent.session(at, "boot").await.expect("a session");

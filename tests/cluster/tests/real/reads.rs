@@ -1,6 +1,6 @@
 //! Every coordinator's reads include all acknowledged changes, and retried requests are idempotent.
 
-use muster_cluster_tests::agent::{Agent, Session, ask_to_join};
+use muster_cluster_tests::agent::{Agent, Session, request_join};
 use muster_cluster_tests::cluster::Cluster;
 use muster_cluster_tests::operator::Operator;
 use muster_cluster_tests::wait::{bounded, until};
@@ -23,7 +23,7 @@ pub async fn hosts(cluster: &Cluster) -> Vec<(Agent, Session)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_coordinator_acknowledged_all_of_them_show() {
+async fn acknowledged_changes_are_visible_on_every_coordinator() {
     bounded(Box::pin(async {
         let cluster = Cluster::three().await;
         let _hosts = hosts(&cluster).await;
@@ -86,8 +86,8 @@ async fn a_repeated_call_has_one_effect_and_the_same_answer() {
         assert!(operators[1].token_as(call(4), "host", 0).await.expect("a token") != token);
         let at = cluster.nodes[0].address;
         let (one, two) = (NodeKey::generate().expect("a key"), NodeKey::generate().expect("a key"));
-        ask_to_join(at, &token, &one, "h4", &cluster.clock()).await.expect("the token is good");
-        let refused = ask_to_join(at, &token, &two, "h5", &cluster.clock()).await.expect_err("it was used");
+        request_join(at, &token, &one, "h4", &cluster.clock()).await.expect("the token is good");
+        let refused = request_join(at, &token, &two, "h5", &cluster.clock()).await.expect_err("it was used");
         assert!(refused.message().contains("was used already"), "{refused}");
 
         let leader = cluster.leader().await;

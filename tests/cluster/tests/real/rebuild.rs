@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::read::ZlibDecoder;
-use muster_cluster_tests::agent::{Agent, Heard};
+use muster_cluster_tests::agent::{Agent, Received};
 use muster_cluster_tests::cluster::Cluster;
 use muster_cluster_tests::node::Ended;
 use muster_cluster_tests::wait::{bounded, until};
@@ -22,7 +22,7 @@ services:
 ";
 
 /// As `muster-agent bundle` writes it, whose own test is `agent/src/state/bundle.rs`.
-pub fn bundle(agent: &Agent, heard: &Heard) -> HostBundle {
+pub fn bundle(agent: &Agent, heard: &Received) -> HostBundle {
     let plan = heard.plan.clone().expect("a plan");
     HostBundle {
         host: plan.host.clone(),
@@ -63,7 +63,7 @@ fn lose(directory: &Path) {
 }
 
 /// Applies a spec with a database, and returns what the agent has received once it suffices for a rebuild.
-pub async fn given(cluster: &Cluster, agent: &Agent) -> Heard {
+pub async fn given(cluster: &Cluster, agent: &Agent) -> Received {
     let leader = cluster.nodes[cluster.leader().await].address;
     let session = until("a session", async || agent.session(leader, "boot").await).await;
     until("the host's size is known", async || {
@@ -99,7 +99,7 @@ pub async fn given(cluster: &Cluster, agent: &Agent) -> Heard {
     heard
 }
 
-async fn refuses(cluster: &Cluster, agent: &Agent, heard: &Heard, whole: &str) {
+async fn refuses(cluster: &Cluster, agent: &Agent, heard: &Received, whole: &str) {
     let empty = HostBundle { kept: None, ..bundle(agent, heard) };
     let empty = write(&empty, cluster.path().join("empty.bundle"));
     let nothing = rebuild(cluster, &[&empty], &[]).await;
@@ -111,7 +111,7 @@ async fn refuses(cluster: &Cluster, agent: &Agent, heard: &Heard, whole: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_platform_without_any_coordinator_is_rebuilt_from_what_its_agents_kept() {
+async fn a_platform_is_rebuilt_from_its_agents_bundles() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
         let key = NodeKey::generate().expect("a key");

@@ -32,7 +32,7 @@ async fn cordon(cluster: &Cluster, node: usize, word: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_survivor_that_knows_most_goes_on_alone_and_the_others_are_shut_out() {
+async fn the_newest_survivor_recovers_alone_and_the_others_are_fenced_off() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
         let token = cluster.token("host").await;
@@ -87,7 +87,7 @@ async fn the_survivor_that_knows_most_goes_on_alone_and_the_others_are_shut_out(
             cluster.nodes[*at].start();
         }
         for at in &others {
-            assert_eq!(cluster.nodes[*at].ended().await, Some(78), "{}", cluster.nodes[*at].said());
+            assert_eq!(cluster.nodes[*at].ended().await, Some(78), "{}", cluster.nodes[*at].output());
         }
         let session =
             until("a session", async || agent.session(cluster.nodes[best].address, "boot").await).await;
@@ -113,7 +113,7 @@ async fn the_survivor_that_knows_most_goes_on_alone_and_the_others_are_shut_out(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_saved_snapshot_is_whole_private_and_restored_only_when_meant() {
+async fn a_saved_snapshot_is_complete_private_and_restored_only_with_confirmation() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::single().await;
         let token = cluster.token("host").await;
@@ -231,7 +231,7 @@ async fn a_stolen_snapshot_gives_no_secret_without_the_key_that_sealed_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_line_of_the_audit_log_that_was_changed_on_the_disk_is_no_longer_believed() {
+async fn a_tampered_audit_entry_is_detected_on_disk() {
     const LINE: &str = "save a snapshot of the state";
     bounded(Box::pin(async {
         let mut cluster = Cluster::single().await;
@@ -303,7 +303,7 @@ async fn adopt(cluster: &Cluster, session: &Session, known: &HostBundle) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_that_is_newer_than_the_snapshot_is_taken_back_as_it_runs() {
+async fn a_service_newer_than_the_snapshot_is_adopted_without_a_restart() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::single().await;
         let token = cluster.token("host").await;

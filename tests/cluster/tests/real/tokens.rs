@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use muster_cluster_tests::agent::{anonymous, ask_to_join, join_request, send_join};
+use muster_cluster_tests::agent::{anonymous, join_request, request_join, send_join};
 use muster_cluster_tests::cluster::Cluster;
 use muster_cluster_tests::node::Node;
-use muster_cluster_tests::operator::ANSWER;
+use muster_cluster_tests::operator::RPC_TIMEOUT;
 use muster_cluster_tests::wait::{bounded, until};
 use muster_proto::identity::identity_client::IdentityClient;
 use muster_proto::identity::{JoinReply, JoinRequest};
@@ -33,7 +33,7 @@ fn foreign(token: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_that_are_not_good_are_refused_and_noted() {
+async fn invalid_tokens_are_refused_and_audited() {
     bounded(Box::pin(async {
         let cluster = Cluster::three().await;
         let clock = cluster.clock();
@@ -41,14 +41,14 @@ async fn tokens_that_are_not_good_are_refused_and_noted() {
         let key = || NodeKey::generate().expect("a key");
 
         let good = operator.token("host", 0).await.expect("a token");
-        let unknown = ask_to_join(at, &forged(&good), &key(), "h1", &clock).await.expect_err("forged");
+        let unknown = request_join(at, &forged(&good), &key(), "h1", &clock).await.expect_err("forged");
         assert_eq!(unknown.code(), Code::PermissionDenied);
         assert!(unknown.message().contains("is not known"), "{unknown}");
 
         // A host token cannot be edited into a coordinator token.
         let leader = cluster.nodes[cluster.leader().await].address;
         let turned = good.replacen(".h.", ".c.", 1);
-        let turned = ask_to_join(leader, &turned, &key(), "h1", &clock).await.expect_err("another role");
+        let turned = request_join(leader, &turned, &key(), "h1", &clock).await.expect_err("another role");
         assert_eq!(turned.code(), Code::PermissionDenied);
         assert!(turned.message().contains("is not known"), "{turned}");
 
@@ -57,20 +57,20 @@ async fn tokens_that_are_not_good_are_refused_and_noted() {
         assert_eq!(other.expect_err("another platform's").code(), Code::PermissionDenied);
 
         let user = key();
-        ask_to_join(at, &good, &user, "h1", &clock).await.expect("a good token");
-        ask_to_join(at, &good, &user, "h1", &clock).await.expect("the same key may repeat it");
-        let reused = ask_to_join(at, &good, &key(), "h2", &clock).await.expect_err("reused");
+        request_join(at, &good, &user, "h1", &clock).await.expect("a good token");
+        request_join(at, &good, &user, "h1", &clock).await.expect("the same key may repeat it");
+        let reused = request_join(at, &good, &key(), "h2", &clock).await.expect_err("reused");
         assert!(reused.message().contains("was used already"), "{reused}");
 
         // A valid token cannot take over an existing host's name.
         let second = operator.token("host", 0).await.expect("a token");
-        let usurper = ask_to_join(at, &second, &key(), "h1", &clock).await.expect_err("the name is taken");
+        let usurper = request_join(at, &second, &key(), "h1", &clock).await.expect_err("the name is taken");
         assert!(usurper.message().contains("h1"), "{usurper}");
 
         // Created last, because creating a token deletes the expired ones.
         let short = operator.token("host", 1).await.expect("a token");
         tokio::time::sleep(Duration::from_millis(1_100)).await;
-        let expired = ask_to_join(at, &short, &key(), "h2", &clock).await.expect_err("expired");
+        let expired = request_join(at, &short, &key(), "h2", &clock).await.expect_err("expired");
         assert!(expired.message().contains("has expired"), "{expired}");
 
         let view = operator.status().await.expect("a read");
@@ -118,7 +118,7 @@ async fn a_coordinator_refuses_to_join_by_a_wrong_token() {
 async fn answer(channel: &Channel, request: &JoinRequest) -> Result<JoinReply, Status> {
     let neither = |code: Code| matches!(code, Code::Unavailable | Code::Cancelled | Code::Unknown);
     until("a yes or a no", async || {
-        match within(ANSWER, IdentityClient::new(channel.clone()).join(request.clone())).await {
+        match within(RPC_TIMEOUT, IdentityClient::new(channel.clone()).join(request.clone())).await {
             Err(status) if neither(status.code()) => Err(status),
             joined => Ok(joined.map(Response::into_inner)),
         }
@@ -153,7 +153,7 @@ async fn race(races: usize) {
 
 /// Runs `MUSTER_TOKEN_RACES` races (default 50).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_many_joiners_with_one_token_exactly_one_gets_in() {
+async fn exactly_one_concurrent_join_can_use_a_token() {
     let wanted = std::env::var("MUSTER_TOKEN_RACES").ok().and_then(|text| text.parse::<usize>().ok());
     let races = wanted.unwrap_or(50);
     for done in (0..races).step_by(RACES_MAX) {
