@@ -84,10 +84,15 @@ mod tests {
     fn every_page_is_in_the_table_of_contents() {
         let docs = root().join("docs");
         let contents = std::fs::read_to_string(docs.join("README.md")).unwrap();
+        // The site has a page only if it is the first link of a list item (see tests/manual).
+        let listed: BTreeSet<&str> = contents
+            .lines()
+            .filter_map(|line| Some(line.strip_prefix("* [")?.split_once("](")?.1.split_once(')')?.0))
+            .collect();
         let pages = files(&docs, "md").unwrap();
         let pages = pages.iter().map(|page| page.strip_prefix(&docs).unwrap().display().to_string());
         let unlisted: Vec<String> = pages
-            .filter(|page| page != "README.md" && !page.contains("/adr/") && !contents.contains(page))
+            .filter(|page| page != "README.md" && !page.contains("/adr/") && !listed.contains(page.as_str()))
             .collect();
         assert!(unlisted.is_empty(), "{unlisted:?}");
     }
