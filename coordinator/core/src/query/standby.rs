@@ -2,6 +2,7 @@
 
 use muster_model::ids::{HostId, Name};
 use muster_model::time::Timestamp;
+use muster_model::view::labels::size;
 use muster_model::view::{LossView, StandbyView};
 
 use crate::facts::copies::{Group, is_usable};
@@ -44,11 +45,7 @@ fn line(view: &StandbyView, now: Timestamp) -> String {
         (Some(host), None) => format!("the first copy to {host} is not complete"),
         (Some(host), Some(as_of)) => {
             let failover = if view.automatic { "automatic" } else { "manual" };
-            format!(
-                "on {host}, {} old, {} MiB, {failover} failover",
-                now.since(as_of),
-                view.bytes.div_ceil(1 << 20)
-            )
+            format!("on {host}, {} old, {}, {failover} failover", now.since(as_of), size(view.bytes))
         }
     };
     let freeze = view.freeze_ms.map(|freeze| format!(", last freeze {} ms", freeze.0)).unwrap_or_default();

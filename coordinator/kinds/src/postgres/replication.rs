@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use muster_model::observed::MemberStatus;
 use muster_model::plan::{Ask, OnChange, Rendered};
+use muster_model::view::labels::size;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -131,12 +132,5 @@ impl std::fmt::Display for Progress {
             None if self.advancing => Ok(()),
             None => write!(f, " (not advancing)"),
         }
-    }
-}
-
-fn size(bytes: u64) -> String {
-    match bytes / parts::MIB {
-        mib @ ..1_024 => format!("{mib} MiB"),
-        mib => format!("{}.{} GiB", mib / 1_024, mib % 1_024 * 10 / 1_024),
     }
 }

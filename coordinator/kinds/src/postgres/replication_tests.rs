@@ -161,7 +161,7 @@ fn a_copy_shows_its_progress_and_counts_only_while_it_advances() {
     assert_eq!(detail(&half), "copied 50% of 2.5 GiB (about 3 min left), creating replica");
     assert!(progress::last(&half).is_some());
     let losing = copying(json!({ "left": 300 * MIB, "total": null, "seconds": null, "advancing": false }));
-    assert!(detail(&losing).starts_with("300 MiB of WAL to replay (not advancing)"));
+    assert!(detail(&losing).starts_with("300.0 MiB of WAL to replay (not advancing)"));
     assert!(progress::last(&losing).is_none());
 }
 
