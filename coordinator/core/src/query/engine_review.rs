@@ -1,4 +1,4 @@
-//! Engine versions in plans and in status.
+//! Engine versions and previews in plans and in status.
 
 use std::collections::BTreeSet;
 
@@ -28,6 +28,12 @@ fn is_preview(engine: &Engine) -> bool {
     engine.is_ours && engine.version.is_some_and(|version| version.preview)
 }
 
+/// The notice for a service whose program has never been run with Muster.
+fn untested_notice(spec: &ServiceSpec) -> Option<String> {
+    let program = crate::kinds::kind(spec.kind.as_str())?.configurable()?.untested_program(spec)?;
+    Some(format!("{program} is a preview: it has never been run with Muster"))
+}
+
 /// The release series of a service's engine, if its spec tells it.
 pub(super) fn version(spec: &ServiceSpec) -> Option<String> {
     Some(engine(spec)?.1.version?.name.to_owned())
@@ -36,12 +42,13 @@ pub(super) fn version(spec: &ServiceSpec) -> Option<String> {
 /// Lines for a service's status page.
 pub(super) fn details(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     let preview = engine(spec).filter(|(_, engine)| is_preview(engine));
-    preview.map(|_| format!("this version is a preview: {PREVIEW}")).into_iter()
+    preview.map(|_| format!("this version is a preview: {PREVIEW}")).into_iter().chain(untested_notice(spec))
 }
 
-/// Adds the versions of new services.
+/// Adds the versions of new services, and a warning for each preview.
 pub(super) fn review(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
     for (name, service) in &spec.services {
+        view.warnings.extend(untested_notice(service).map(|notice| format!("{name}: {notice}")));
         let Some((product, engine)) = engine(service) else { continue };
         let title = engine.version.map_or_else(|| product.to_owned(), |it| format!("{product} {}", it.name));
         if is_preview(&engine) {

@@ -71,6 +71,7 @@ mod plans;
 mod platform_metrics;
 mod platform_snapshots;
 mod ports;
+mod previews;
 mod procedures;
 mod properties;
 mod rebuilding;

@@ -243,6 +243,11 @@ impl Configurable for Catalog {
         own.chain(App.warnings(spec)).collect()
     }
 
+    fn untested_program(&self, spec: &ServiceSpec) -> Option<String> {
+        let entry = library::pinned(spec)?.ok()?;
+        entry.manifest.not_run().map(|_| entry.manifest.name.to_string())
+    }
+
     fn relaxations(&self, spec: &ServiceSpec) -> Vec<String> {
         App.relaxations(spec)
     }

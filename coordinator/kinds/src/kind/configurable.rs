@@ -79,6 +79,11 @@ pub trait Configurable: Sync {
         Vec::new()
     }
 
+    /// The name of a program that this spec selects and that has never been run with Muster. It is shown as a preview.
+    fn untested_program(&self, _spec: &ServiceSpec) -> Option<String> {
+        None
+    }
+
     /// Lines that `muster plan` adds to the impact of losing a host.
     fn remarks(&self, _name: &Name, _spec: &ServiceSpec) -> Vec<String> {
         Vec::new()

@@ -307,6 +307,11 @@ impl Configurable for Mariadb {
         if grows { grow::costs(name, written) } else { Vec::new() }
     }
 
+    fn untested_program(&self, spec: &ServiceSpec) -> Option<String> {
+        let router = Settings::of(spec).router;
+        (router != Router::Haproxy).then(|| router.name().to_owned())
+    }
+
     fn remarks(&self, name: &Name, spec: &ServiceSpec) -> Vec<String> {
         let settings = Settings::of(spec);
         let votes = (settings.arbitrators() > 0).then(|| {
