@@ -1,4 +1,4 @@
-//! Times for people: how long ago, and when in UTC.
+//! Formats timestamps as ages and as UTC.
 
 use muster_model::time::Timestamp;
 pub use muster_model::view::labels::age;

@@ -1,37 +1,35 @@
-//! What every command needs: the console, the options of every command, and the way to the platform.
+//! The console, global options and client that every command needs.
 
 use std::path::PathBuf;
 
 use anyhow::Result;
 
 use crate::args::Globals;
-use crate::ask::{Care, confirm};
+use crate::ask::{Risk, confirm};
 use crate::client::Client;
 use crate::console::Console;
 use crate::contexts::Contexts;
 
-/// One run of the program.
+/// One invocation of the CLI.
 pub struct App {
-    /// Its streams.
     pub console: Console,
-    /// Options of every command.
     pub globals: Globals,
 }
 
 impl App {
-    /// Goes on only if the operator agrees, here or by `--yes`.
+    /// Requires confirmation, at a prompt or through `--yes`.
     ///
     /// # Errors
     /// As [`confirm`].
-    pub fn agree(&self, care: Care<'_>, question: &str) -> Result<()> {
-        let remedy = "pass --yes to confirm";
-        confirm(&self.console, self.globals.yes, care, question, remedy)
+    pub fn confirm(&self, risk: Risk<'_>, question: &str) -> Result<()> {
+        let hint = "pass --yes to confirm";
+        confirm(&self.console, self.globals.yes, risk, question, hint)
     }
 
-    /// A client of the platform that is meant.
+    /// A client for the selected context.
     ///
     /// # Errors
-    /// No context says which one, or it cannot be used.
+    /// No context is selected, or it is invalid.
     pub fn client(&self) -> Result<Client> {
         Client::open(&self.context_path()?, &self.console)
     }

@@ -1,4 +1,4 @@
-//! An image archive as `docker save` writes it: where it is, what is in it, its digest.
+//! Reads an image archive in the format of `docker save`.
 
 mod blobs;
 pub mod image;
@@ -20,15 +20,15 @@ use sha2::{Digest as _, Sha256};
 use self::blobs::{Files, GZIP};
 use crate::exit::{Exit, Failure};
 
-/// An archive that was looked into.
+/// An open archive and its metadata.
 #[derive(Debug)]
 pub struct Archive {
     file: File,
     /// SHA-256, hex.
     pub sha256: String,
-    /// Bytes.
+    /// In bytes.
     pub size: u64,
-    /// `name:tag` of what is in it.
+    /// The `name:tag` of each image.
     pub names: Vec<String>,
     /// Ids that an engine may give it: digests of its config, and of its manifest where it has one; and its fingerprint.
     pub ids: Vec<String>,
@@ -82,7 +82,7 @@ fn save(name: &str, option: Option<&str>) -> Result<File> {
     let mut child = docker.spawn().map_err(no_docker)?;
     let mut output = child.stdout.take().context("cannot read the output of `docker save`")?;
     let read = copied(&mut output);
-    // Not read to its end: it must not wait for us.
+    // Close the pipe, so that the child cannot block on unread output.
     drop(output);
     let ended = child.wait_with_output()?;
     if !ended.status.success() && read.is_ok() {
@@ -130,12 +130,12 @@ impl Archive {
             return Err(too_large());
         }
         if size == 0 {
-            return Err(no_archive("it is empty"));
+            return Err(invalid_archive("it is empty"));
         }
-        // What the reader would say of it tells nobody that.
+        // The tar reader's error would not mention the compression.
         let mut first = [0; GZIP.len()];
         if file.read_exact_at(&mut first, 0).is_ok() && first == GZIP {
-            return Err(no_archive("it is compressed"));
+            return Err(invalid_archive("it is compressed"));
         }
         let (names, mut ids, configs) = contents(&file)?;
         ids.extend(configs.iter().map(ImageConfig::fingerprint));
@@ -164,7 +164,7 @@ fn too_large() -> anyhow::Error {
     Failure::new(Exit::Error, message).hint("push its images separately, or reduce their size").into()
 }
 
-/// A file without a name, gone with the program: a push reads it more than once.
+/// Copies the input to an anonymous temporary file, because a push reads it more than once.
 fn copied(input: &mut impl Read) -> Result<File> {
     let mut file = tempfile::tempfile().map_err(not_copied)?;
     let written = io::copy(&mut input.take(IMAGE_MAX + 1), &mut file).map_err(not_copied)?;
@@ -194,7 +194,7 @@ fn digest(file: &mut File) -> Result<String> {
     }
 }
 
-fn no_archive(why: impl std::fmt::Display) -> anyhow::Error {
+fn invalid_archive(why: impl std::fmt::Display) -> anyhow::Error {
     Failure::new(Exit::Error, format!("not an image archive: {}", muster_spec::plain(&why.to_string())))
         .hint("`docker save NAME > FILE` creates one; decompress a compressed archive first: `zcat FILE | muster image push -`")
         .into()
@@ -202,14 +202,14 @@ fn no_archive(why: impl std::fmt::Display) -> anyhow::Error {
 
 /// Names, ids and configurations of the images in an archive. A malformed configuration is left for Docker to reject.
 fn contents(file: &File) -> Result<(Vec<String>, Vec<String>, Vec<ImageConfig>)> {
-    let files = Files::of(file).map_err(no_archive)?;
-    let listed = files.images().map_err(no_archive)?;
+    let files = Files::of(file).map_err(invalid_archive)?;
+    let listed = files.images().map_err(invalid_archive)?;
     let documents: Vec<_> =
         listed.iter().filter_map(|image| files.get(&image.config)?.document().ok()).collect();
     let configs = documents.iter().filter_map(|bytes| parse_config(bytes).ok()).collect();
     let mut ids: Vec<String> = documents.iter().map(|bytes| content_id(bytes)).collect();
     if let Some(index) = files.get("index.json") {
-        let index: Index = serde_json::from_slice(&index.document()?).map_err(no_archive)?;
+        let index: Index = serde_json::from_slice(&index.document()?).map_err(invalid_archive)?;
         ids.extend(index.manifests.into_iter().map(|manifest| manifest.digest));
     }
     let names: Vec<String> =
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_archive_is_refused_before_anything_is_sent() {
+    fn an_invalid_archive_is_refused_before_the_upload() {
         let mut text = tempfile::tempfile().unwrap();
         text.write_all(&[0x1f; 2000]).unwrap();
         text.rewind().unwrap();

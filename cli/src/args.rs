@@ -1,4 +1,4 @@
-//! The command line's grammar. Decides nothing.
+//! The definition of the command line.
 
 mod audit;
 mod backup;
@@ -530,7 +530,7 @@ pub enum LossEvent {
     Down,
 }
 
-/// What a token lets join.
+/// The role with which a token's holder joins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum TokenRole {
     /// A host with an agent, for members
@@ -562,7 +562,6 @@ pub enum ContextCommand {
 /// A service, or one slot of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// The service.
     pub service: Name,
     /// Only this slot.
     pub slot: Option<Slot>,

@@ -1,5 +1,4 @@
-//! Talks to the coordinators: any that answers, the leader where it must be, until the answer is there or time is up.
-//! Knows no command.
+//! The client of the coordinators. It retries calls, follows leader hints, and renews the operator's certificate.
 
 mod group;
 mod last_known;
@@ -44,15 +43,15 @@ use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::setup::record::Record;
 
-/// How long a call is tried again while no coordinator can answer it.
-pub const PATIENCE: Duration = Duration::from_secs(10);
-/// The same for something that is being watched, for example across a change of leader with a lost host.
-pub const WATCHING: Duration = Duration::from_secs(60);
+/// How long a call is retried while no coordinator can serve it.
+pub const CALL_RETRY: Duration = Duration::from_secs(10);
+/// The retry period of a command that follows progress. It outlasts an election after the loss of a host.
+pub const WATCH_RETRY: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
-/// Longest wait for a new certificate while the one before still counts. A coordinator that is cut off from the others would
-/// otherwise use up the time in which another one answers.
-const RENEWAL: Duration = Duration::from_secs(3);
-const HINT: &str = "muster-leader";
+/// The timeout for renewing a certificate that is still valid. Without it, a partitioned coordinator would use up the call's
+/// retry period.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(3);
+const LEADER_HINT: &str = "muster-leader";
 
 /// The RPC client that a call is given.
 pub type Control = ControlClient<InterceptedService<Channel, Announce>>;
@@ -78,7 +77,7 @@ fn identity(channel: Channel) -> IdentityClient<InterceptedService<Channel, Anno
     IdentityClient::with_interceptor(channel, Announce)
 }
 
-/// A connection to a platform, made when needed and made again when broken.
+/// A connection to a platform, opened on first use and reopened after a failure.
 pub struct Client {
     path: PathBuf,
     clock: SharedClock,
@@ -90,12 +89,12 @@ pub struct Client {
     id: String,
     serial: AtomicU64,
     console: Console,
-    /// It was said that the context file cannot be written.
-    told: AtomicBool,
+    /// Whether the warning about an unwritable context file has been printed.
+    warned_unwritable: AtomicBool,
 }
 
 impl Client {
-    /// As the operator of a context file. Connects to nobody yet; notes go to `console`.
+    /// Loads a context file and starts its SSH tunnels. Does not connect to a coordinator yet.
     ///
     /// # Errors
     /// The context cannot be used.
@@ -116,17 +115,17 @@ impl Client {
             id: hex::encode(&random.expose()[..16]),
             serial: AtomicU64::new(0),
             console: console.clone(),
-            told: AtomicBool::new(false),
+            warned_unwritable: AtomicBool::new(false),
         })
     }
 
-    /// Names one change: however often a call with it is repeated, it has one effect.
+    /// A new idempotency key. Retries of a call with the same key take effect only once.
     #[must_use]
     pub fn caller(&self) -> Option<Caller> {
         Some(Caller { client: self.id.clone(), serial: self.serial.fetch_add(1, Ordering::Relaxed) + 1 })
     }
 
-    /// A file with the CA's certificate, beside the context: written where it is missing or another one.
+    /// The path of the CA certificate beside the context. The file is written if it is missing or outdated.
     ///
     /// # Errors
     /// It cannot be written.
@@ -141,7 +140,7 @@ impl Client {
         Ok(path)
     }
 
-    /// The context with everything that is in it now.
+    /// The current context, including any renewal.
     #[must_use]
     pub fn context(&self) -> Context {
         lock(&self.context).clone()
@@ -153,25 +152,25 @@ impl Client {
         self.clock.now_ms()
     }
 
-    /// Makes one call. While no coordinator can answer it is made again, by other ways, for `patience`.
+    /// Makes a call, and retries transient failures on other coordinators for `retry_for`.
     ///
     /// # Errors
-    /// The last answer.
+    /// The status of the last attempt.
     pub async fn call<T>(
         &self,
-        patience: Duration,
+        retry_for: Duration,
         call: impl AsyncFn(Control) -> Result<tonic::Response<T>, Status>,
     ) -> Result<T, Status> {
-        let give_up = Instant::now() + patience;
+        let deadline = Instant::now() + retry_for;
         loop {
             let status = match self.attempt(&call).await {
                 Ok(answer) => return Ok(answer),
                 Err(status) => status,
             };
-            if !is_passing(&status) || Instant::now() >= give_up {
+            if !is_transient(&status) || Instant::now() >= deadline {
                 return Err(status);
             }
-            self.turn(&status).await;
+            self.switch_endpoint(&status).await;
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -184,15 +183,15 @@ impl Client {
         rpc::within(rpc::CALL, call(client)).await.map(tonic::Response::into_inner)
     }
 
-    /// A channel on which both sides have said hello.
+    /// A channel that has completed the `Hello` exchange.
     async fn connected(&self) -> Result<Channel, Status> {
         if let Some(channel) = lock(&self.channel).clone() {
             return Ok(channel);
         }
         let channel = self.dial()?;
-        let said = rpc::within(rpc::CALL, identity(channel.clone()).hello(hello())).await;
-        let hello = said.map_err(|status| match status.code() {
-            // Not a safety gate: the versions do not fit.
+        let response = rpc::within(rpc::CALL, identity(channel.clone()).hello(hello())).await;
+        let hello = response.map_err(|status| match status.code() {
+            // Here this code means incompatible versions, and must not be reported as a safety refusal.
             Code::FailedPrecondition => Status::failed_hello(&status),
             _ => status,
         })?;
@@ -222,15 +221,15 @@ impl Client {
     /// No coordinator responded.
     pub async fn raw_connection(&self) -> Result<impl AsyncRead + AsyncWrite + Unpin> {
         if let Some(leader) =
-            self.status_or_last_known(PATIENCE).await?.coordinators.iter().find(|one| one.leader)
+            self.status_or_last_known(CALL_RETRY).await?.coordinators.iter().find(|one| one.leader)
         {
             self.endpoints.try_first(self.tunnels.route(&leader.endpoint));
         }
         Ok(Box::pin(dial::connect_any(&self.endpoints, &self.tls.client_config()?)).await?.0)
     }
 
-    /// The next call is made on a new connection.
-    pub fn hang_up(&self) {
+    /// Drops the connection, so that the next call opens a new one.
+    pub fn disconnect(&self) {
         *lock(&self.channel) = None;
     }
 
@@ -239,33 +238,34 @@ impl Client {
         Ok(dial::channel(Arc::clone(&self.endpoints), config))
     }
 
-    /// Takes another way next time: to the leader if we were told where it is.
-    async fn turn(&self, status: &Status) {
+    /// Selects the endpoint for the next attempt: the leader, if the status names it.
+    async fn switch_endpoint(&self, status: &Status) {
         if dial::unreachable(status).is_none() {
-            // It answers, or did: it does not lead, or is perhaps cut off from the others.
+            // The coordinator was reachable, but is not the leader or may be partitioned.
             let mut list = self.endpoints.list().to_vec();
             if !list.is_empty() {
                 list.rotate_left(1);
             }
             self.endpoints.replace(list);
         }
-        if let Some(leader) = status.metadata().get(HINT).and_then(|hint| hint.to_str().ok()) {
+        if let Some(leader) = status.metadata().get(LEADER_HINT).and_then(|hint| hint.to_str().ok()) {
             let (leader, channel) = (self.tunnels.route(leader), lock(&self.channel).clone());
             let known = self.endpoints.list().iter().any(|known| known == leader);
-            // Those that the context names may all be gone before the next run.
+            // Store the current coordinators: those in the context may all be removed before the next run.
             if let Some(channel) = channel.filter(|_| !known && self.can_store()) {
                 self.renew(&channel).await.ok();
             }
-            // Through a tunnel it may have another address: then the next one is tried.
+            // Behind a tunnel this address may be unreachable. The next endpoint is then tried.
             self.endpoints.try_first(leader);
         }
         *lock(&self.channel) = None;
     }
 
-    /// `ca` is the mark of the CAs that the coordinator trusts; empty = the CA was never rotated.
+    /// Renews the certificate if it is due or the CA has changed. `ca` is the fingerprint of the CAs that the coordinator
+    /// trusts, or empty if the CA was never rotated.
     ///
     /// # Errors
-    /// The certificate has expired, and this coordinator gives no new one: without it every call is refused.
+    /// The certificate has expired, so that every call would be refused, and this coordinator did not renew it.
     async fn renew_if_due(&self, channel: &Channel, ca: &str) -> Result<(), Status> {
         let Some(own) = self.tls.credentials() else { return Ok(()) };
         let expired = own.certificate().expired(self.now_ms());
@@ -278,24 +278,24 @@ impl Client {
         let renewed = if expired || other_ca {
             renewing.await
         } else {
-            tokio::time::timeout(RENEWAL, renewing).await.unwrap_or(Ok(()))
+            tokio::time::timeout(RENEWAL_TIMEOUT, renewing).await.unwrap_or(Ok(()))
         };
         match renewed {
             Err(error) if expired => error.downcast::<Status>().map_or(Ok(()), Err),
-            // The certificate we have still serves.
+            // The current certificate is still valid.
             _ => Ok(()),
         }
     }
 
-    /// Whether the context file can be replaced, found out with another file beside it. If not, a new certificate is not asked for: each
-    /// run would get another one and lose it.
+    /// Whether the context's directory is writable; warns once if not. Renewal is then skipped until the certificate
+    /// expires, because every run would obtain a certificate and lose it.
     fn can_store(&self) -> bool {
         let beside = self.path.with_extension(format!("{}.try", std::process::id()));
         let Err(error) = write_atomic(&beside, b"", PRIVATE) else {
             std::fs::remove_file(&beside).ok();
             return true;
         };
-        if !self.told.swap(true, Ordering::Relaxed) {
+        if !self.warned_unwritable.swap(true, Ordering::Relaxed) {
             let own = self.tls.credentials();
             let until = own.map_or(0, |own| own.certificate().not_after.saturating_mul(1000));
             self.console.note(format!(
@@ -308,7 +308,7 @@ impl Client {
         false
     }
 
-    /// A new certificate for the same key, and all coordinators with their keys; both go into the context file.
+    /// Fetches a new certificate for the same key, and the coordinators' endpoints and key pins. Stores them in the context.
     async fn renew(&self, channel: &Channel) -> Result<()> {
         let own = self.tls.credentials().context("the context has no certificate")?;
         let mut context = lock(&self.context).clone();
@@ -329,22 +329,22 @@ impl Client {
         self.tls.rotate(credentials);
         self.endpoints.replace(context.endpoints.iter().map(|endpoint| self.tunnels.route(endpoint)));
         *lock(&self.context) = context;
-        // The old connection still shows the old certificate.
+        // The open connection is authenticated with the old certificate.
         *lock(&self.channel) = None;
         *lock(&self.channel) = Some(self.dial()?);
-        // Last: it serves this run even if it cannot be stored.
+        // Stored last, so that this run uses the new certificate even if the write fails.
         Ok(self.context().store(&self.path)?)
     }
 
-    /// The whole platform.
+    /// The status of the platform.
     ///
     /// # Errors
-    /// No coordinator answered, or with something unreadable.
-    pub async fn status(&self, patience: Duration) -> Result<PlatformView> {
+    /// No coordinator responded, or the response cannot be decoded.
+    pub async fn status(&self, retry_for: Duration) -> Result<PlatformView> {
         let view =
-            self.call(patience, async |mut client| client.status(StatusRequest::default()).await).await?;
+            self.call(retry_for, async |mut client| client.status(StatusRequest::default()).await).await?;
         let view: PlatformView = decode(&view)?;
-        self.learn(&view).await;
+        self.discover_coordinators(&view).await;
         Ok(view)
     }
 
@@ -353,23 +353,24 @@ impl Client {
         view.coordinators.iter().any(|one| one.voter && !context.endpoints.contains(&one.endpoint))
     }
 
-    /// A context made on the first coordinator knows only that one: learns the others, so that its loss is no loss.
-    async fn learn(&self, view: &PlatformView) {
+    /// Adds missing voters to the context. The first context lists only one coordinator, and would be useless after its
+    /// loss.
+    async fn discover_coordinators(&self, view: &PlatformView) {
         let unknown = self.lacks_coordinators(view);
         let channel = lock(&self.channel).clone();
         if let Some(channel) = channel.filter(|_| unknown && self.can_store()) {
-            // Only convenience: the next call with a view tries again.
+            // Best effort: the next status call tries again.
             self.renew(&channel).await.ok();
         }
     }
 
-    /// One operation, also an ended one.
+    /// An operation, whether running or finished.
     ///
     /// # Errors
-    /// There is none of this number, or no coordinator answered.
-    pub async fn operation(&self, id: OperationId, patience: Duration) -> Result<OperationView> {
+    /// The operation does not exist, or no coordinator responded.
+    pub async fn operation(&self, id: OperationId, retry_for: Duration) -> Result<OperationView> {
         let request = OperationRequest { operation: id.0 };
-        let view = self.call(patience, async |mut client| client.operation(request).await).await?;
+        let view = self.call(retry_for, async |mut client| client.operation(request).await).await?;
         decode(&view)
     }
 }
@@ -384,8 +385,8 @@ fn hello() -> HelloRequest {
     }
 }
 
-/// Where coordinators are, by their own word. What leads to them through this machine, as a tunnel does, only its operator knows:
-/// it stays, in front.
+/// The advertised endpoints (`named`), preceded by the known loopback endpoints. Those are the operator's own tunnels, which
+/// the coordinators cannot know.
 fn merged(known: &[String], named: &[String]) -> Vec<String> {
     let own = known.iter().filter(|known| is_local(known) && !named.contains(known));
     own.chain(named).cloned().collect()
@@ -410,18 +411,18 @@ impl FailedHello for Status {
     }
 }
 
-/// Whether the same call may succeed a moment later, or elsewhere.
+/// Whether a retry may succeed, later or on another coordinator.
 #[must_use]
-pub fn is_passing(status: &Status) -> bool {
-    // A status with a source was made here, by the transport: the connection broke.
+pub fn is_transient(status: &Status) -> bool {
+    // Only the local transport sets a source, so the connection was lost.
     let broke = std::error::Error::source(status).is_some() && status.code() != Code::DeadlineExceeded;
     status.code() == Code::Unavailable || broke
 }
 
-/// Reads a view.
+/// Decodes a view.
 ///
 /// # Errors
-/// It is of another shape: the coordinator is of another version.
+/// The JSON does not match the type, usually because the coordinator has another version.
 pub fn decode<T: DeserializeOwned + Any>(view: &View) -> Result<T> {
     decode_json(&view.json)
 }
@@ -455,10 +456,10 @@ fn translate(view: &mut dyn Any) {
     }
 }
 
-/// All messages of a stream that ends by itself.
+/// Collects all messages of a finite stream.
 ///
 /// # Errors
-/// It broke, or a message did not come in time.
+/// The stream failed, or a message timed out.
 pub async fn collect<T>(stream: &mut Streaming<T>) -> Result<Vec<T>, Status> {
     let mut all = Vec::new();
     while let Some(message) = rpc::within(rpc::CALL, stream.message()).await? {
@@ -493,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn ways_through_this_machine_stay_and_coordinators_that_are_gone_do_not() {
+    fn merging_keeps_loopback_endpoints_and_drops_removed_coordinators() {
         let list = |text: &str| -> Vec<String> { text.split(' ').map(str::to_owned).collect() };
         let known = list("127.0.0.1:7401 localhost:7402 [::1]:7403 10.0.0.1:7400 10.0.0.9:7400");
         let merged = merged(&known, &list("10.0.0.1:7400 10.0.0.2:7400"));

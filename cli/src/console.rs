@@ -1,4 +1,4 @@
-//! Where a command reads from and writes to: the terminal, pipes, or a test's buffers. Decides nothing but colours.
+//! A command's input and output: a terminal, pipes, or a test's buffers.
 
 use std::env;
 use std::io::{self, BufRead, IsTerminal, Write};
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::output::Paint;
 
-/// What a command prints its result as.
+/// The output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
     /// For people.
@@ -20,18 +20,17 @@ pub enum Format {
 }
 
 type Writer = Arc<Mutex<dyn Write + Send>>;
-/// What was written to a stream in memory.
+/// An in-memory output stream.
 pub type Buffer = Arc<Mutex<Vec<u8>>>;
 
-/// The three streams of a process, and what they are.
+/// The standard streams and their capabilities.
 #[derive(Clone)]
 pub struct Console {
     out: Writer,
     err: Writer,
     input: Arc<Mutex<dyn BufRead + Send>>,
-    /// What results are printed as.
     pub format: Format,
-    /// Somebody sits there and can be asked.
+    /// Whether prompts are possible: standard input and standard error are terminals.
     pub can_ask: bool,
     /// Standard output is a terminal.
     pub out_is_terminal: bool,
@@ -46,7 +45,7 @@ pub struct Console {
 }
 
 impl Console {
-    /// The process' own streams.
+    /// The streams of this process.
     #[must_use]
     pub fn standard(format: Format, no_color: bool) -> Self {
         let (out, err, input) = (io::stdout(), io::stderr(), io::stdin());
@@ -86,49 +85,48 @@ impl Console {
         (console, out, err)
     }
 
-    /// The same with a reader who has left.
+    /// Replaces standard output with a closed pipe, for tests.
     #[must_use]
-    pub fn unread(self) -> Self {
-        Self { out: Arc::new(Mutex::new(Gone)), ..self }
+    pub fn with_closed_stdout(self) -> Self {
+        Self { out: Arc::new(Mutex::new(ClosedPipe)), ..self }
     }
 
-    /// Whether the result is for a program.
     #[must_use]
     pub fn is_json(&self) -> bool {
         self.format == Format::Json
     }
 
-    /// Prints a line, or several, of the result.
+    /// Prints lines to standard output.
     ///
     /// # Errors
-    /// The reader is gone.
+    /// The write failed, for example on a closed pipe.
     pub fn say(&self, text: impl AsRef<str>) -> Result<()> {
         write_line(&self.out, text.as_ref().as_bytes(), true)
     }
 
-    /// Prints bytes of the result as they are.
+    /// Writes bytes to standard output unchanged.
     ///
     /// # Errors
-    /// The reader is gone.
+    /// The write failed.
     pub fn raw(&self, bytes: &[u8]) -> Result<()> {
         write_line(&self.out, bytes, false)
     }
 
-    /// Prints something beside the result: progress, warnings.
+    /// Prints progress or a warning to standard error.
     pub fn note(&self, text: impl AsRef<str>) {
-        // That nobody reads it must not stop what was begun, least of all what undoes it.
+        // A closed stream must not abort work in progress, especially cleanup.
         write_line(&self.err, text.as_ref().as_bytes(), true).ok();
     }
 
-    /// Prints bytes beside the result as they are.
+    /// Writes bytes to standard error unchanged.
     ///
     /// # Errors
-    /// The reader is gone.
+    /// The write failed.
     pub fn raw_note(&self, bytes: &[u8]) -> Result<()> {
         write_line(&self.err, bytes, false)
     }
 
-    /// The next bytes of standard input, as soon as there are some; none = its end.
+    /// Blocks until standard input has data, and returns it. The result is empty at the end of the input.
     ///
     /// # Errors
     /// It cannot be read.
@@ -139,29 +137,29 @@ impl Console {
         Ok(bytes)
     }
 
-    /// Somebody sits at both ends: what is typed and what is printed.
+    /// Whether all three streams are terminals.
     #[must_use]
     pub const fn is_interactive(&self) -> bool {
         self.can_ask && self.out_is_terminal
     }
 
-    /// Prints a value as the result.
+    /// Prints a value as indented JSON.
     ///
     /// # Errors
-    /// The reader is gone.
+    /// The write failed.
     pub fn json(&self, value: &impl Serialize) -> Result<()> {
         self.say(serde_json::to_string_pretty(value)?)
     }
 
-    /// Prints a value as one line of a stream of them.
+    /// Prints a value as one line of JSON.
     ///
     /// # Errors
-    /// The reader is gone.
+    /// The write failed.
     pub fn json_line(&self, value: &impl Serialize) -> Result<()> {
         self.say(serde_json::to_string(value)?)
     }
 
-    /// Asks a question and reads the answer's line.
+    /// Prompts for a line, and trims it.
     pub(crate) fn ask(&self, question: &str) -> Result<String> {
         Ok(self.ask_line(question)?.trim().to_owned())
     }
@@ -177,9 +175,9 @@ impl Console {
 }
 
 /// A pipe whose other end is closed.
-struct Gone;
+struct ClosedPipe;
 
-impl Write for Gone {
+impl Write for ClosedPipe {
     fn write(&mut self, _: &[u8]) -> io::Result<usize> {
         Err(io::ErrorKind::BrokenPipe.into())
     }

@@ -1,4 +1,4 @@
-//! Where contexts are stored and which one is meant. Opens no connection.
+//! Stores contexts, and selects the one to use.
 
 use std::env;
 use std::fs;
@@ -10,8 +10,8 @@ use muster_runtime::state_dir::{self, PRIVATE};
 
 use crate::exit::{Exit, Failure};
 
-/// The first context, on the machine where the platform was made.
-const OF_COORDINATOR: &str = "/var/lib/muster/coordinator/admin.context.json";
+/// The administrator's context on the first coordinator.
+const ADMIN_CONTEXT: &str = "/var/lib/muster/coordinator/admin.context.json";
 
 /// The directory of contexts.
 #[derive(Debug, Clone)]
@@ -33,7 +33,6 @@ impl Contexts {
         Ok(Self::in_dir(&config.join("muster")))
     }
 
-    /// In this directory.
     #[must_use]
     pub fn in_dir(dir: &Path) -> Self {
         Self { dir: dir.to_owned() }
@@ -49,10 +48,10 @@ impl Contexts {
         self.store_dir().join(format!("{name}.json"))
     }
 
-    /// Makes the directory, for its owner alone.
+    /// Creates the directory, accessible only to its owner.
     ///
     /// # Errors
-    /// It cannot be made, or others can enter it.
+    /// It cannot be created, or other users can access it.
     pub fn prepare(&self) -> Result<()> {
         Ok(state_dir::create_private_dir(&self.store_dir())?)
     }
@@ -78,17 +77,17 @@ impl Contexts {
         Ok(names)
     }
 
-    /// The one in use, if one was chosen and is still there.
+    /// The current context, if one is selected and still exists.
     #[must_use]
     pub fn current(&self) -> Option<Name> {
         let text = fs::read_to_string(self.dir.join("current")).ok()?;
         Name::new(text.trim()).ok().filter(|name| self.path(name).exists())
     }
 
-    /// Uses this one from now on.
+    /// Makes a context the current one.
     ///
     /// # Errors
-    /// There is none of this name, or the choice cannot be written.
+    /// It does not exist, or the selection cannot be written.
     pub fn set_current(&self, name: &Name) -> Result<()> {
         if !self.path(name).exists() {
             return Err(self.unknown(name.as_str()));
@@ -96,10 +95,10 @@ impl Contexts {
         Ok(state_dir::write_atomic(&self.dir.join("current"), name.as_str().as_bytes(), PRIVATE)?)
     }
 
-    /// The file that is meant by `--context`, or by nothing.
+    /// The file of the context that `--context` names, or else of the default context.
     ///
     /// # Errors
-    /// It does not exist, or nothing says which one is meant.
+    /// It does not exist, or there is no default.
     pub fn resolve(&self, wanted: Option<&str>) -> Result<PathBuf> {
         if let Some(wanted) = wanted.filter(|wanted| !wanted.is_empty()) {
             if wanted.contains(['/', '.']) {
@@ -117,7 +116,7 @@ impl Contexts {
         if let [only] = names.as_slice() {
             return Ok(self.path(only));
         }
-        let local = PathBuf::from(OF_COORDINATOR);
+        let local = PathBuf::from(ADMIN_CONTEXT);
         if names.is_empty() && local.exists() {
             return Ok(local);
         }
@@ -153,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_current_context_the_only_one_or_none_is_meant() {
+    fn the_default_context_is_the_current_or_the_only_one() {
         let dir = tempfile::tempdir().unwrap();
         let contexts = Contexts::in_dir(dir.path());
         let name = |text| Name::new(text).unwrap();

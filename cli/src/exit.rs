@@ -1,4 +1,4 @@
-//! The exit codes, and the one place that says which error has which. Prints nothing.
+//! Maps errors to exit codes, messages and hints.
 
 use std::error::Error;
 use std::fmt;
@@ -24,26 +24,26 @@ const NEW_CONTEXT: &str = "root on a coordinator can issue a new context: \
 pub enum Exit {
     /// Done, or nothing to do.
     Ok,
-    /// An error; nothing is promised about what was done.
+    /// An error. The command may have had a partial effect.
     Error,
     /// `plan`: the spec would change something. `upgrade`, `update`, `patch`, `doctor`: something remains to be done.
     Changes,
-    /// A safety gate refused; nothing was done.
+    /// A safety check refused the command. Nothing was changed.
     Refused,
     /// The operation is paused, failed or rolled back, or took too long.
     Paused,
     /// The drill ran and missed a threshold.
     Missed,
-    /// No coordinator answered.
+    /// No coordinator responded.
     Unreachable,
-    /// The command line is wrong.
+    /// The command line is invalid, or a confirmation needs a terminal.
     Usage,
     /// The exit code of a program in a container.
     Program(u8),
 }
 
 impl Exit {
-    /// The number.
+    /// The exit status of the process.
     #[must_use]
     pub const fn code(self) -> u8 {
         match self {
@@ -66,7 +66,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// An error that knows its exit code and what to do about it.
+/// An error with an exit code and an optional hint.
 #[derive(Debug)]
 pub struct Failure {
     exit: Exit,
@@ -77,7 +77,6 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// With this code.
     #[must_use]
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self { exit, message: message.into(), hint: None, code: None, has_heading: false }
@@ -102,7 +101,7 @@ impl Failure {
         self
     }
 
-    /// Says what to do.
+    /// Adds advice on how to fix the error.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
@@ -165,17 +164,17 @@ fn of_status(status: &Status) -> Exit {
     }
 }
 
-/// Whether somebody closed the pipe that we write to: no error, they have seen enough.
+/// Whether the output pipe was closed, as `head` does. That is not a failure.
 #[must_use]
 pub fn is_closed_pipe(error: &anyhow::Error) -> bool {
     let closed = |cause: &(dyn Error + 'static)| {
         cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
     };
-    // A connection to a coordinator can break with the same error, but then a status is around it.
+    // A lost connection to a coordinator causes the same error, but wrapped in a `Status`.
     error.chain().any(closed) && !error.chain().any(|cause| cause.is::<Status>())
 }
 
-/// What the user reads: the causes, outermost first, without repetitions and gRPC's wrapping.
+/// The error message: the causes, outermost first, without repetitions and gRPC's wrapping.
 #[must_use]
 pub fn describe(error: &anyhow::Error) -> String {
     let mut lines: Vec<String> = Vec::new();
@@ -211,7 +210,7 @@ fn status_text(status: &Status) -> String {
     }
 }
 
-/// What to do about an error, if there is something that usually helps.
+/// Advice on how to fix an error, if there is any.
 #[must_use]
 pub fn hint(error: &anyhow::Error) -> Option<String> {
     for cause in error.chain() {
@@ -287,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_index_is_said_in_words() {
+    fn a_stale_index_has_a_readable_message() {
         let error = anyhow::Error::from(Status::aborted("stale: the spec 7 9")).context("scale");
         assert_eq!(
             describe(&error),
@@ -298,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_key_needs_a_new_context_and_a_role_another_person() {
+    fn revoked_keys_and_insufficient_roles_have_different_hints() {
         let hint_of = |text: &str| hint(&anyhow::Error::from(Status::permission_denied(text))).unwrap();
         assert!(hint_of("/x/Hello: certificate of admin ann was revoked").contains("admin issue"));
         assert!(hint_of("/x/Apply: viewer ann may not call this, only admin").contains("ask an admin"));

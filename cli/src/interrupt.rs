@@ -2,22 +2,22 @@
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Ends early, with nothing, at ctrl-c, a request to terminate, or when the terminal is closed.
+/// Runs `work`, or returns `None` on SIGINT, SIGTERM or SIGHUP.
 pub async fn until_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
-    let told = async |kind| match signal(kind) {
-        Ok(mut told) => told.recv().await.unwrap_or_default(),
+    let receive = async |kind| match signal(kind) {
+        Ok(mut receive) => receive.recv().await.unwrap_or_default(),
         Err(_) => std::future::pending().await,
     };
-    let deaf = ignores_hangup();
+    let under_nohup = ignores_hangup();
     tokio::select! {
         done = work => Some(done),
         _ = tokio::signal::ctrl_c() => None,
-        () = told(SignalKind::terminate()) => None,
-        () = told(SignalKind::hangup()), if !deaf => None,
+        () = receive(SignalKind::terminate()) => None,
+        () = receive(SignalKind::hangup()), if !under_nohup => None,
     }
 }
 
-/// `nohup` started this: then it goes on without its terminal.
+/// Whether SIGHUP is ignored, as under `nohup`. The command then continues without its terminal.
 fn ignores_hangup() -> bool {
     // A child inherits an ignored signal.
     let probe = std::process::Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).output();

@@ -1,4 +1,4 @@
-//! The operator's command line: parses, asks, calls, prints. Decides nothing about the platform.
+//! The `muster` command line client. All decisions about the platform are made by the coordinators.
 
 pub mod age;
 pub mod app;
@@ -38,7 +38,7 @@ use console::Console;
 use exit::Exit;
 use output::Tone;
 
-/// Runs one command and says what went wrong.
+/// Runs one command, and prints its error if it fails.
 pub async fn run(cli: Cli, mut console: Console) -> Exit {
     console.verbose = cli.globals.verbose;
     let app = App { console: console.clone(), globals: cli.globals };
@@ -57,7 +57,6 @@ pub async fn run(cli: Cli, mut console: Console) -> Exit {
     if let Some(hint) = exit::hint(&error) {
         text.push_str(&format!("\n{} {hint}", paint.tone(Tone::Strong, "hint:")));
     }
-    // If nobody reads the message either, the exit code still tells.
     console.note(text);
     if console.is_json() {
         // Standard output is for results only, so this is the last line of standard error.

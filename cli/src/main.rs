@@ -1,4 +1,4 @@
-//! Entry point of `muster`: the command line in, the exit code out.
+//! Entry point of `muster`.
 
 use std::process::ExitCode;
 
@@ -23,7 +23,7 @@ fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version end well; the rest is wrong usage. A closed pipe is nobody's mistake.
+            // clap also returns --help and --version as errors. Those exit with 0, even on a closed pipe.
             error.print().ok();
             return if error.use_stderr() { Exit::Usage } else { Exit::Ok }.into();
         }
@@ -38,7 +38,7 @@ fn main() -> ExitCode {
         }
     };
     let exit = runtime.block_on(muster_cli::run(cli, console));
-    // A read from the terminal, or a background connection, must not hold up the end.
+    // A blocked terminal read or a background connection must not delay the exit.
     runtime.shutdown_background();
     exit.into()
 }

@@ -1,24 +1,21 @@
-//! Tables, colours and safe text. Knows no view and writes nowhere.
+//! Tables, colours, and sanitizing of untrusted text.
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{Cell, ContentArrangement, Table as Layout};
-use muster_runtime::telemetry::steers;
+use muster_runtime::telemetry::is_control_or_bidi;
 
-/// Colours, if the reader can see them.
+/// Applies ANSI colours, if they are enabled.
 #[derive(Debug, Clone, Copy)]
 pub struct Paint {
     on: bool,
 }
 
-/// What a line or word wants to tell with its colour.
+/// The meaning of a colour.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Tone {
-    /// Nothing.
     #[default]
     Plain,
-    /// All is well.
     Good,
-    /// Look at it.
     Warn,
     /// Act.
     Bad,
@@ -29,13 +26,11 @@ pub enum Tone {
 }
 
 impl Paint {
-    /// Colours on or off.
     #[must_use]
     pub const fn new(on: bool) -> Self {
         Self { on }
     }
 
-    /// The text in a tone.
     #[must_use]
     pub fn tone(self, tone: Tone, text: &str) -> String {
         let code = match tone {
@@ -50,7 +45,7 @@ impl Paint {
     }
 }
 
-/// A table with upper-case heads, aligned columns and no borders.
+/// A table with upper-case headers, aligned columns and no borders.
 #[derive(Debug)]
 pub struct Table {
     layout: Layout,
@@ -58,7 +53,6 @@ pub struct Table {
 }
 
 impl Table {
-    /// A table with these heads.
     #[must_use]
     pub fn new(heads: &[&str]) -> Self {
         let mut layout = Layout::new();
@@ -80,13 +74,11 @@ impl Table {
         self.tones.push(tone);
     }
 
-    /// Whether it has no rows.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.layout.is_empty()
     }
 
-    /// The lines.
     #[must_use]
     pub fn render(&self, paint: Paint) -> String {
         let lines = self.layout.lines().zip(&self.tones);
@@ -94,18 +86,18 @@ impl Table {
     }
 }
 
-/// Text from elsewhere on one line, without anything that could steer a terminal.
+/// Untrusted text on one line, with control characters replaced by spaces.
 #[must_use]
 pub fn clean(text: &str) -> String {
-    text.trim_end().chars().map(|c| if steers(c) { ' ' } else { c }).collect()
+    text.trim_end().chars().map(|c| if is_control_or_bidi(c) { ' ' } else { c }).collect()
 }
 
-/// Text from elsewhere in its lines, with what could steer a terminal written out.
+/// Untrusted text with control characters escaped, except for newlines and tabs.
 #[must_use]
 pub fn visible(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for c in text.chars() {
-        if steers(c) && !matches!(c, '\n' | '\t') {
+        if is_control_or_bidi(c) && !matches!(c, '\n' | '\t') {
             shown.extend(c.escape_default());
         } else {
             shown.push(c);
@@ -128,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn text_from_elsewhere_cannot_steer_the_terminal() {
+    fn untrusted_text_cannot_control_the_terminal() {
         assert_eq!(clean("a\x1b[2Jb\nc\u{202e}d\u{200f}e\n"), "a [2Jb c d e");
         assert_eq!(visible("a\x1b[2J\tb\r\nc\u{202e}d\n"), "a\\u{1b}[2J\tb\\r\nc\\u{202e}d\n");
     }

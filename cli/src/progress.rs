@@ -1,4 +1,4 @@
-//! Shows what goes on while a command waits: live lines on a terminal, timestamped lines elsewhere. Waits for nothing.
+//! Progress output: live lines on a terminal, timestamped lines elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -24,7 +24,7 @@ pub fn note(console: &Console, text: &str) {
     BARS.suspend(|| console.note(text));
 }
 
-/// The lines of one wait.
+/// The progress display of one wait.
 pub struct Progress {
     console: Console,
     bars: Option<MultiProgress>,
@@ -40,7 +40,6 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Nothing shown yet.
     #[must_use]
     pub fn new(console: &Console) -> Self {
         let bars = console.err_is_terminal.then(|| BARS.clone());
@@ -67,18 +66,18 @@ impl Progress {
         self.live.values().map(ProgressBar::message).collect()
     }
 
-    /// A line that stays.
+    /// Prints a permanent line.
     pub fn say(&self, at: Timestamp, about: &str, text: &str) {
         let when = self.console.err_paint.tone(Tone::Dim, &utc_clock(at));
         let line = format!("{when}  {}  {}", clean(about), clean(text));
         match &self.bars {
-            // As with every note: what is waited for does not depend on a reader.
+            // A failed write must not abort the wait.
             Some(bars) => bars.println(line).unwrap_or_default(),
             None => self.console.note(line),
         }
     }
 
-    /// The present state of one thing: replaced in place on a terminal, printed when it changes elsewhere.
+    /// Shows the current state of `about`: in place on a terminal, and otherwise as a new line when it changes.
     pub fn show(&mut self, at: Timestamp, about: &str, tone: Tone, text: &str) {
         let text = clean(text);
         if self.last.get(about) == Some(&text) {
@@ -148,7 +147,7 @@ impl Progress {
         is_stalled
     }
 
-    /// Takes a live line away.
+    /// Removes a live line.
     pub fn end(&mut self, about: &str) {
         self.last.remove(about);
         if let Some(bar) = self.live.remove(about) {

@@ -1,5 +1,5 @@
-//! Reads a spec or drill file: from disk or standard input, bounded, with `${ENV}` filled in. Does not judge it.
-//! `$${ENV}` becomes `${ENV}`, for whoever reads it later: a shell, for example.
+//! Reads a spec or drill from a file or standard input, limits its size, and substitutes `${ENV}`. Does not validate it.
+//! `$${ENV}` becomes a literal `${ENV}`, for example for a shell in a container.
 
 pub mod diagnostics;
 
@@ -14,24 +14,23 @@ use muster_runtime::rpc::SPEC_MAX;
 use crate::exit::{Exit, Failure};
 use crate::output::Paint;
 
-/// A file as it was read and as it is sent.
+/// A file before and after variable substitution.
 #[derive(Debug)]
 pub struct SpecFile {
-    /// How messages call it.
+    /// The file's name in messages.
     pub name: String,
-    /// Its own text: messages show it, so that no variable's value is printed.
+    /// The original text. Messages quote it, so that they never print a variable's value.
     pub text: String,
     /// With variables filled in.
     pub filled: String,
     /// JSON of the manifests that are sent with it; see [`crate::manifests::read_spec`].
     pub catalog: Vec<u8>,
-    /// Where values were put, per line.
-    moves: Vec<Move>,
+    substitutions: Vec<Substitution>,
 }
 
-/// A variable that became its value. Columns from 0, in characters.
+/// The position of a substituted variable. Columns count characters, from 0.
 #[derive(Debug)]
-struct Move {
+struct Substitution {
     line: u64,
     written_at: usize,
     written_len: usize,
@@ -66,18 +65,24 @@ impl SpecFile {
         }
         let text = String::from_utf8(bytes).with_context(|| format!("{name} is not UTF-8 text"))?;
 
-        Self::fill(name, text, lookup).map_err(|(text, wrong)| {
+        Self::fill(name, text, lookup).map_err(|(text, errors)| {
             // Setting the variables of a Compose file would only lead to the next error.
-            let wrong = muster_spec::foreign_file(&text).map_or(wrong, |foreign| vec![foreign]);
+            let errors = muster_spec::foreign_file(&text).map_or(errors, |foreign| vec![foreign]);
             let file = Self::unfilled(name, text);
-            Failure::invalid_file(diagnostics::render(&file, &wrong, paint)).into()
+            Failure::invalid_file(diagnostics::render(&file, &errors, paint)).into()
         })
     }
 
-    /// A file in which nothing is filled in.
+    /// A file without variable substitution.
     #[must_use]
     pub fn unfilled(name: &str, text: String) -> Self {
-        Self { name: name.to_owned(), filled: text.clone(), text, catalog: Vec::new(), moves: Vec::new() }
+        Self {
+            name: name.to_owned(),
+            filled: text.clone(),
+            text,
+            catalog: Vec::new(),
+            substitutions: Vec::new(),
+        }
     }
 
     fn fill(
@@ -85,26 +90,27 @@ impl SpecFile {
         text: String,
         lookup: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, (String, Vec<Diagnostic>)> {
-        let (mut filled, mut moves, mut wrong) = (String::with_capacity(text.len()), Vec::new(), Vec::new());
+        let (mut filled, mut substitutions, mut errors) =
+            (String::with_capacity(text.len()), Vec::new(), Vec::new());
         for (number, line) in (1..).zip(text.split_inclusive('\n')) {
             let comment = comment_at(line);
             let (code, rest) = line.split_at(comment);
-            fill_line(number, code, &lookup, &mut filled, &mut moves, &mut wrong);
+            fill_line(number, code, &lookup, &mut filled, &mut substitutions, &mut errors);
             filled.push_str(rest);
         }
-        if wrong.is_empty() {
-            Ok(Self { name: name.to_owned(), text, filled, catalog: Vec::new(), moves })
+        if errors.is_empty() {
+            Ok(Self { name: name.to_owned(), text, filled, catalog: Vec::new(), substitutions })
         } else {
-            Err((text, wrong))
+            Err((text, errors))
         }
     }
 
-    /// The column of the file itself for a column of what was sent, both from 1.
+    /// Maps a column of the substituted text to the original text. Both count from 1.
     #[must_use]
     pub fn column(&self, line: u64, column: u64) -> u64 {
         let at = usize::try_from(column.saturating_sub(1)).unwrap_or(usize::MAX);
         let mut result = at;
-        for step in self.moves.iter().filter(|step| step.line == line && step.filled_at <= at) {
+        for step in self.substitutions.iter().filter(|step| step.line == line && step.filled_at <= at) {
             let end = step.filled_at + step.filled_len;
             result = if at < end { step.written_at } else { step.written_at + step.written_len + (at - end) };
         }
@@ -156,8 +162,8 @@ fn fill_line(
     code: &str,
     lookup: &impl Fn(&str) -> Option<String>,
     filled: &mut String,
-    moves: &mut Vec<Move>,
-    wrong: &mut Vec<Diagnostic>,
+    substitutions: &mut Vec<Substitution>,
+    errors: &mut Vec<Diagnostic>,
 ) {
     let (mut rest, mut written_at, mut filled_at) = (code, 0, 0);
     while let Some(at) = rest.find("${") {
@@ -169,7 +175,7 @@ fn fill_line(
         (written_at, filled_at) = (written_at + copied, filled_at + copied);
         filled.push_str(before);
         let Some(name) = name else {
-            // Not ours, for example `${secret:...}`: the coordinator judges it.
+            // Not an environment variable, for example `${secret:...}`. The coordinator validates it.
             filled.push_str("${");
             (written_at, filled_at) = (written_at + 2, filled_at + 2);
             rest = &from[2..];
@@ -180,21 +186,21 @@ fn fill_line(
             (reference.len() + 1, reference.to_owned())
         } else {
             let value = value(name, lookup).unwrap_or_else(|(what, help)| {
-                wrong.push(problem(number, written_at, &format!("variable {name} {what}"), &help));
+                errors.push(problem(number, written_at, &format!("variable {name} {what}"), &help));
                 String::new()
             });
             (reference.len(), value)
         };
         let filled_len = value.chars().count();
         filled.push_str(&value);
-        moves.push(Move { line: number, written_at, written_len, filled_at, filled_len });
+        substitutions.push(Substitution { line: number, written_at, written_len, filled_at, filled_len });
         (written_at, filled_at) = (written_at + written_len, filled_at + filled_len);
         rest = after;
     }
     filled.push_str(rest);
 }
 
-/// The value of a variable, or what is wrong with it and what to do.
+/// The value of a variable, or an error message and a hint.
 fn value(name: &str, lookup: &impl Fn(&str) -> Option<String>) -> Result<String, (&'static str, String)> {
     match lookup(name) {
         Some(value) if value.contains(['\n', '\r']) => {
@@ -232,7 +238,7 @@ mod tests {
             "LINES" => Some("a\nplatform: evil".to_owned()),
             _ => None,
         };
-        SpecFile::fill("x.yaml", text.to_owned(), lookup).map_err(|(_, wrong)| wrong)
+        SpecFile::fill("x.yaml", text.to_owned(), lookup).map_err(|(_, errors)| errors)
     }
 
     #[test]
@@ -246,14 +252,14 @@ mod tests {
 
     #[test]
     fn an_unset_variable_is_named_with_its_place() {
-        let wrong = fill("a: 1\nb: ${EMPTY}${GONE} ${ALSO_GONE}\n").unwrap_err();
-        let places: Vec<_> = wrong.iter().map(|w| (w.line, w.column, w.message.as_str())).collect();
+        let errors = fill("a: 1\nb: ${EMPTY}${GONE} ${ALSO_GONE}\n").unwrap_err();
+        let places: Vec<_> = errors.iter().map(|w| (w.line, w.column, w.message.as_str())).collect();
         assert_eq!(places, [(2, 12, "variable GONE is not set"), (2, 20, "variable ALSO_GONE is not set")]);
-        assert!(wrong[0].help.contains("`$${GONE}` for a literal `${GONE}`"), "{}", wrong[0].help);
+        assert!(errors[0].help.contains("`$${GONE}` for a literal `${GONE}`"), "{}", errors[0].help);
     }
 
     #[test]
-    fn a_second_dollar_leaves_it_to_who_reads_it_later() {
+    fn a_double_dollar_escapes_a_variable() {
         let file = fill("a: $${PATH}:${HOST} $${HOST} $$x $${secret:y}\n").unwrap();
         assert_eq!(file.filled, "a: ${PATH}:h1.example.org ${HOST} $$x $${secret:y}\n");
         assert_eq!([file.column(1, 4), file.column(1, 11), file.column(1, 12)], [4, 12, 13]);

@@ -1,4 +1,4 @@
-//! The operator's terminal, given over to a program elsewhere: every key goes there, Ctrl-C too.
+//! Terminal modes: raw for remote commands, and without echo for passwords.
 
 use std::io;
 
@@ -7,14 +7,14 @@ use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
 };
 
-/// While this lives nothing is echoed, edited or interpreted here.
+/// Keeps the terminal in raw mode until dropped, so that all keys, including Ctrl-C, reach the remote command.
 pub struct RawTerminal {
     before: Termios,
 }
 
 impl RawTerminal {
     /// # Errors
-    /// Standard input is no terminal.
+    /// Standard input is not a terminal.
     pub fn take() -> io::Result<Self> {
         let before = tcgetattr(io::stdin())?;
         let mut raw = before.clone();
@@ -26,15 +26,15 @@ impl RawTerminal {
 
 impl Drop for RawTerminal {
     fn drop(&mut self) {
-        // A terminal that is gone needs nothing back.
+        // A closed terminal does not need to be restored.
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.before);
     }
 }
 
-/// Runs `read` while the terminal does not show what is typed. Ctrl-C is off meanwhile: it would leave the terminal so.
+/// Runs `read` with echo disabled. Ctrl-C is disabled too, because it would leave echo off.
 ///
 /// # Errors
-/// Standard input is no terminal.
+/// Standard input is not a terminal.
 pub fn without_echo<T>(read: impl FnOnce() -> T) -> io::Result<T> {
     let restore = RawTerminal { before: tcgetattr(io::stdin())? };
     let mut hidden = restore.before.clone();
@@ -46,7 +46,7 @@ pub fn without_echo<T>(read: impl FnOnce() -> T) -> io::Result<T> {
     Ok(read())
 }
 
-/// Of the terminal that standard output is.
+/// The size of the terminal on standard output.
 #[must_use]
 pub fn size() -> Option<TerminalSize> {
     let size = tcgetwinsize(io::stdout()).ok()?;

@@ -1,4 +1,4 @@
-//! Waits for operations and for a platform that is as its spec says, with live progress. Starts nothing.
+//! Waits, with live progress, until an operation ends or the platform matches its spec.
 
 mod display;
 
@@ -16,17 +16,17 @@ use muster_model::view::{
 };
 use muster_proto::control::{EventsRequest, OperationsRequest};
 
-use crate::client::{Client, PATIENCE, WATCHING, collect, decode};
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY, collect, decode};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::output::clean;
 use crate::pages::{failures, health_word, operation_title, operation_word};
 
 const POLL: Duration = Duration::from_millis(500);
-/// A platform counts as settled when nothing is to be done for this long: the coordinator may be about to begin.
+/// How long the platform must be idle to count as settled, since the coordinator may be about to start an operation.
 const SETTLED: Millis = Millis(2_000);
-/// The same where something is left that nobody goes on with: to say so too early is worse than to wait.
-const GIVEN_UP: Millis = Millis(10_000);
+/// How long it must be idle before unfinished work is reported as stalled. Longer, to avoid a false failure.
+const STALLED: Millis = Millis(10_000);
 
 /// How much longer than for the services themselves an apply waits for their backup containers.
 const BACKUP_GRACE: Millis = Millis(60_000);
@@ -47,7 +47,7 @@ pub fn unready_backups(view: &PlatformView) -> impl Iterator<Item = &ServiceView
 /// Follows an operation to its end, or until it needs an operator.
 ///
 /// # Errors
-/// No coordinator answered for a minute, or `on_change` failed.
+/// No coordinator responded for a minute, or `on_change` failed.
 pub async fn operation(
     client: &Client,
     console: &Console,
@@ -56,7 +56,7 @@ pub async fn operation(
 ) -> Result<OperationView> {
     let mut display = display::Operation::new(console);
     loop {
-        let view = client.operation(id, WATCHING).await?;
+        let view = client.operation(id, WATCH_RETRY).await?;
         display.show(Timestamp(client.now_ms()), &view);
         if view.state != OperationState::Running {
             return Ok(view);
@@ -78,11 +78,11 @@ pub const fn operation_exit(state: OperationState) -> Exit {
     }
 }
 
-/// Says how an operation ended, as an error if it did not end well.
+/// Converts the outcome of an operation into a result.
 ///
 /// # Errors
 /// It failed, was cancelled or rolled back, or needs an operator (exit 4).
-pub fn judge(view: &OperationView) -> Result<()> {
+pub fn require_success(view: &OperationView) -> Result<()> {
     let exit = operation_exit(view.state);
     if exit == Exit::Ok {
         return Ok(());
@@ -117,19 +117,19 @@ pub fn operation_code(view: &OperationView) -> &str {
     }
 }
 
-/// What was known before an apply, so that what comes after can be told apart.
+/// The operations from before an apply, which must not be attributed to it.
 #[derive(Debug, Clone, Default)]
 pub struct Before {
     ended: BTreeSet<OperationId>,
-    /// Waited for an operator: perhaps for just this apply.
+    /// Operations that were already paused. This apply may be what unblocks them.
     paused: BTreeSet<OperationId>,
 }
 
 impl Before {
-    /// Reads it.
+    /// Fetches the current operations.
     ///
     /// # Errors
-    /// No coordinator answered.
+    /// No coordinator responded.
     pub async fn read(client: &Client) -> Result<Self> {
         let all = all_operations(client).await?;
         let ids = |wanted: fn(&OperationView) -> bool| {
@@ -144,15 +144,14 @@ impl Before {
 
 async fn all_operations(client: &Client) -> Result<Vec<OperationView>> {
     let request = OperationsRequest { ended_too: true };
-    let view = client.call(PATIENCE, async |mut control| control.operations(request).await).await?;
+    let view = client.call(CALL_RETRY, async |mut control| control.operations(request).await).await?;
     decode(&view)
 }
 
 /// Waits until no operation runs and every one of `services` is healthy, all members at the newest revision.
 ///
 /// # Errors
-/// An operation did not end well or needs an operator, members are left at an older revision, or time is up (exit 4
-/// each, with what it waits for).
+/// An operation failed or needs an operator, members remain at an older revision, or the wait timed out (all exit 4).
 pub async fn settled(
     client: &Client,
     console: &Console,
@@ -165,10 +164,10 @@ pub async fn settled(
     let mut display = display::Services::new(console);
     let mut next_event = applied.0;
     let mut paused = before.paused.clone();
-    let mut calm_since: Option<Timestamp> = None;
+    let mut idle_since: Option<Timestamp> = None;
     let mut unusable_since: Option<Timestamp> = None;
     loop {
-        let view = client.status(WATCHING).await?;
+        let view = client.status(WATCH_RETRY).await?;
         if console.verbose {
             for event in events_from(client, next_event).await? {
                 next_event = next_event.max(event.index.0 + 1);
@@ -186,42 +185,42 @@ pub async fn settled(
         let ours = ours.filter(|one| !is_excused(one));
         let (still, moving): (Vec<_>, Vec<_>) =
             ours.partition(|one| paused.contains(&one.id) && one.state == OperationState::NeedsOperator);
-        // One that went on since counts like any other from then on.
+        // An operation that has resumed is no longer exempt if it pauses again.
         paused = still.iter().map(|one| one.id).collect();
         for one in &moving {
-            judge(&with_failure(one, &view))?;
+            require_success(&with_failure(one, &view))?;
         }
         display.show(&view, services);
         let unusable = unusable_entry(&view, services);
         unusable_since = unusable.is_some().then(|| unusable_since.unwrap_or(view.at));
         if let Some(failure) =
-            unusable.filter(|_| unusable_since.is_some_and(|at| view.at.since(at) >= GIVEN_UP))
+            unusable.filter(|_| unusable_since.is_some_and(|at| view.at.since(at) >= STALLED))
         {
             drop(display);
             return Err(failure.into());
         }
         if moving.is_empty() && unhealthy(&view, &without(services, &still, &view)).is_empty() {
-            let calm = view.at.since(*calm_since.get_or_insert(view.at));
+            let idle = view.at.since(*idle_since.get_or_insert(view.at));
             let all_done = still.is_empty() && outdated(&view, services).is_empty();
             let is_starting = |one: &ServiceView| one.members.iter().all(|member| member.failure.is_none());
             let has_time = tokio::time::Instant::now() + POLL < deadline;
             let enough = match all_done {
                 true if has_time && unready_backups(&view).any(is_starting) => BACKUP_GRACE,
                 true => SETTLED,
-                false => GIVEN_UP,
+                false => STALLED,
             };
-            if calm >= enough {
+            if idle >= enough {
                 drop(display);
-                still.first().map_or(Ok(()), |one| judge(one))?;
-                judge_ended(client, services, before, &view).await?;
-                return judge_revisions(&view, services).map(|()| view);
+                still.first().map_or(Ok(()), |one| require_success(one))?;
+                check_ended(client, services, before, &view).await?;
+                return check_revisions(&view, services).map(|()| view);
             }
         } else {
-            calm_since = None;
+            idle_since = None;
         }
         if tokio::time::Instant::now() >= deadline {
             drop(display);
-            return Err(too_late(&view, services, timeout));
+            return Err(timeout_error(&view, services, timeout));
         }
         tokio::time::sleep(POLL).await;
     }
@@ -247,37 +246,37 @@ fn with_failure(operation: &OperationView, view: &PlatformView) -> OperationView
 
 async fn events_from(client: &Client, from: u64) -> Result<Vec<EventView>> {
     let request = EventsRequest { from, tail: 0, follow: false, allow_stale: false };
-    let mut stream = client.call(WATCHING, async |mut control| control.events(request).await).await?;
+    let mut stream = client.call(WATCH_RETRY, async |mut control| control.events(request).await).await?;
     match collect(&mut stream).await {
         Ok(views) => views.iter().map(decode).collect(),
-        // Asked for again in a moment, from the same place.
+        // The next poll retries from the same index.
         Err(_) => Ok(Vec::new()),
     }
 }
 
-/// Whether a service is one of ours or a child of one.
+/// Whether a service or its owner is in `services`.
 fn belongs(name: &Name, services: &BTreeSet<Name>, all: &[ServiceView]) -> bool {
     services.contains(name) || services.contains(root(name, all))
 }
 
-/// The service that it is a child of, or itself.
+/// The owner of a child service, or else the service itself.
 fn root<'a>(name: &'a Name, all: &'a [ServiceView]) -> &'a Name {
     all.iter().find(|one| one.name == *name).and_then(|one| one.owner.as_ref()).unwrap_or(name)
 }
 
-/// Those that none of these operations holds up.
+/// The services that none of these operations blocks.
 fn without(services: &BTreeSet<Name>, held_by: &[&OperationView], view: &PlatformView) -> BTreeSet<Name> {
     let held: BTreeSet<&Name> = held_by.iter().map(|one| root(&one.service, &view.services)).collect();
     services.iter().filter(|name| !held.contains(name)).cloned().collect()
 }
 
-/// An event is about a slot, a service or a host.
+/// Whether an event's subject (a slot, service or host) belongs to one of `services`.
 fn concerns(about: &str, services: &BTreeSet<Name>, view: &PlatformView) -> bool {
     let service = about.split('/').next().unwrap_or(about);
     Name::new(service).is_ok_and(|name| belongs(&name, services, &view.services))
 }
 
-/// What is not as it should be yet, one line each.
+/// A line for each service that is unhealthy or outdated.
 fn waiting_for(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
     let mut lines = unhealthy(view, services);
     lines.extend(outdated(view, services));
@@ -304,11 +303,11 @@ fn unhealthy(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
     lines
 }
 
-/// Members that serve, but as an older spec said: an update to the newest was cancelled, or has not begun.
+/// Describes the ready members at an older revision, whose update was cancelled or has not started.
 fn outdated(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
     let ours = view.services.iter().filter(|one| belongs(&one.name, services, &view.services));
     let behind = |one: &ServiceView| {
-        // One that leaves its slot to another is not updated any more.
+        // A member that is being replaced is not updated.
         let leaves = |member: &MemberView| {
             one.members.iter().any(|other| other.slot == member.slot && other.member > member.member)
         };
@@ -318,7 +317,7 @@ fn outdated(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
     };
     let left: BTreeMap<Name, String> = ours.filter(|one| !is_backup(one)).filter_map(behind).collect();
     let line = |(name, slots): (&Name, &String)| {
-        // Its parts follow an owner by themselves; updated before it, they may wait for it.
+        // Suggest the owner first: its child services follow automatically, and might wait for it otherwise.
         let first = Some(root(name, &view.services)).filter(|owner| left.contains_key(*owner));
         format!(
             "{slots} at an older revision: resume the update with `muster service update {}`",
@@ -328,7 +327,7 @@ fn outdated(view: &PlatformView, services: &BTreeSet<Name>) -> Vec<String> {
     left.iter().map(line).collect()
 }
 
-fn judge_revisions(view: &PlatformView, services: &BTreeSet<Name>) -> Result<()> {
+fn check_revisions(view: &PlatformView, services: &BTreeSet<Name>) -> Result<()> {
     let left = outdated(view, services);
     if left.is_empty() {
         return Ok(());
@@ -338,7 +337,7 @@ fn judge_revisions(view: &PlatformView, services: &BTreeSet<Name>) -> Result<()>
     Err(Failure::new(Exit::Paused, message).code("members-outdated").into())
 }
 
-fn too_late(view: &PlatformView, services: &BTreeSet<Name>, timeout: Duration) -> anyhow::Error {
+fn timeout_error(view: &PlatformView, services: &BTreeSet<Name>, timeout: Duration) -> anyhow::Error {
     let mut lines = waiting_for(view, services);
     let ours = view.services.iter().filter(|one| belongs(&one.name, services, &view.services));
     let failed = failures::first_of_each(ours.clone());
@@ -356,8 +355,8 @@ fn too_late(view: &PlatformView, services: &BTreeSet<Name>, timeout: Duration) -
     Failure::new(Exit::Paused, message).code("timeout").hint("follow it with `muster status --watch`").into()
 }
 
-/// Everything is healthy, but perhaps because an update went back.
-async fn judge_ended(
+/// Checks the operations that ended since the apply, because a rollback also leaves everything healthy.
+async fn check_ended(
     client: &Client,
     services: &BTreeSet<Name>,
     before: &Before,
@@ -368,11 +367,11 @@ async fn judge_ended(
         let new = one.ended.is_some() && !before.ended.contains(&one.id);
         new && belongs(&one.service, services, &view.services)
     });
-    judge_last(ended)
+    check_latest(ended)
 }
 
-/// A failed one that was followed by a good one is mended, unless that one only takes it back.
-fn judge_last(mut ended: Vec<OperationView>) -> Result<()> {
+/// Checks each service's latest operations. A later success supersedes a failure, but a rollback does not.
+fn check_latest(mut ended: Vec<OperationView>) -> Result<()> {
     ended.retain(|one| !matches!(one.kind.as_str(), "drill" | "rollback"));
     ended.sort_by_key(|one| one.id);
     for name in ended.iter().map(|one| &one.service).collect::<BTreeSet<_>>() {
@@ -380,8 +379,8 @@ fn judge_last(mut ended: Vec<OperationView>) -> Result<()> {
         // Restarts can follow a rollback, and repair nothing.
         let decisive =
             newest_first().find(|one| one.kind == "update" || one.state == OperationState::RolledBack);
-        decisive.filter(|one| one.state == OperationState::RolledBack).map_or(Ok(()), judge)?;
-        newest_first().next().map_or(Ok(()), judge)?;
+        decisive.filter(|one| one.state == OperationState::RolledBack).map_or(Ok(()), require_success)?;
+        newest_first().next().map_or(Ok(()), require_success)?;
     }
     Ok(())
 }
@@ -415,13 +414,13 @@ mod tests {
             "pg-main-etcd is degraded: 2 of 3 members are healthy",
         ];
         assert_eq!(waiting_for(&view, &services), expected);
-        let error = too_late(&view, &services, Duration::from_secs(5));
+        let error = timeout_error(&view, &services, Duration::from_secs(5));
         assert_eq!(exit::of(&error), Exit::Paused);
         assert!(error.to_string().contains("update 9 of pg-main"), "{error}");
     }
 
     #[test]
-    fn a_part_is_not_to_be_updated_before_its_owner() {
+    fn the_hint_updates_an_owner_before_its_children() {
         let mut view = sample::platform();
         let mut advice = |behind: &str| {
             let one = view.services.iter_mut().find(|one| one.name.as_str() == behind).unwrap();
@@ -433,13 +432,13 @@ mod tests {
     }
 
     #[test]
-    fn members_that_a_cancelled_update_left_behind_are_named_with_the_way_on() {
+    fn outdated_members_are_listed_with_a_hint() {
         let mut view = sample::platform();
         let services = BTreeSet::from([sample::name("web")]);
-        assert!(judge_revisions(&view, &services).is_ok());
+        assert!(check_revisions(&view, &services).is_ok());
         let web = view.services.iter_mut().find(|one| one.name.as_str() == "web").unwrap();
         web.members[0].revision = Revision(6);
-        let error = judge_revisions(&view, &services).unwrap_err();
+        let error = check_revisions(&view, &services).unwrap_err();
         assert_eq!(exit::of(&error), Exit::Paused);
         assert!(
             error
@@ -451,20 +450,20 @@ mod tests {
         let web = view.services.iter_mut().find(|one| one.name.as_str() == "web").unwrap();
         let next = MemberView { member: MemberId(9), revision: Revision(7), ..web.members[0].clone() };
         web.members.push(next);
-        assert!(judge_revisions(&view, &services).is_ok(), "the old one leaves its slot");
+        assert!(check_revisions(&view, &services).is_ok(), "the old one leaves its slot");
     }
 
     #[test]
-    fn a_paused_operation_is_exit_4_with_its_remedy() {
-        let error = judge(&sample::operation()).unwrap_err();
+    fn a_paused_operation_exits_with_4_and_its_hint() {
+        let error = require_success(&sample::operation()).unwrap_err();
         assert_eq!(exit::of(&error), Exit::Paused);
         assert_eq!(exit::hint(&error).unwrap(), "muster op continue 9, or muster op cancel 9");
         let done = OperationView { state: OperationState::Done, ..sample::operation() };
-        assert!(judge(&done).is_ok());
+        assert!(require_success(&done).is_ok());
     }
 
     #[test]
-    fn an_update_that_was_taken_back_did_not_go_well_and_one_that_was_mended_did() {
+    fn a_later_success_supersedes_a_failure_but_a_rollback_does_not() {
         let ended = |id, kind: &str, state| OperationView {
             id: OperationId(id),
             kind: kind.to_owned(),
@@ -473,11 +472,11 @@ mod tests {
         };
         let undone =
             [ended(3, "update", OperationState::RolledBack), ended(4, "rollback", OperationState::Done)];
-        assert_eq!(exit::of(&judge_last(undone.to_vec()).unwrap_err()), Exit::Paused);
-        let taken_back =
+        assert_eq!(exit::of(&check_latest(undone.to_vec()).unwrap_err()), Exit::Paused);
+        let rolled_back =
             [ended(3, "restart", OperationState::RolledBack), ended(5, "restart", OperationState::Done)];
-        assert!(judge_last(taken_back.to_vec()).is_err());
-        let mended = [ended(4, "update", OperationState::Done), ended(3, "update", OperationState::Failed)];
-        assert!(judge_last(mended.to_vec()).is_ok());
+        assert!(check_latest(rolled_back.to_vec()).is_err());
+        let repaired = [ended(4, "update", OperationState::Done), ended(3, "update", OperationState::Failed)];
+        assert!(check_latest(repaired.to_vec()).is_ok());
     }
 }

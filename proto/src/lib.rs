@@ -1,4 +1,4 @@
-//! Wire types and services, generated from `proto/*.proto`. Rules about what may be said are not here.
+//! Wire types and services, generated from `proto/*.proto`. Contains no validation or access rules.
 
 /// Newest protocol that this version speaks.
 pub const PROTOCOL_MAX: u32 = 1;

@@ -1,4 +1,4 @@
-//! Words of `muster ca`.
+//! Arguments of `ca`.
 
 use clap::Subcommand;
 use muster_model::ids::Name;

@@ -4,7 +4,7 @@ use clap::{Subcommand, ValueEnum};
 use muster_model::ids::Name;
 use muster_model::spec::Span;
 
-/// Who may do what.
+/// `operator ...`
 #[derive(Debug, Subcommand)]
 pub enum OperatorCommand {
     /// List operators and their keys
@@ -48,7 +48,7 @@ The file holds the private key: hand it over safely. There: muster context impor
     },
 }
 
-/// What a person may do.
+/// An operator's level of access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum OperatorRole {
     /// Read-only

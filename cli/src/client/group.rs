@@ -7,7 +7,7 @@ use muster_model::view::GroupView;
 use muster_proto::control::CoordinatorsRequest;
 use tonic::Status;
 
-use super::{Client, Control, PATIENCE, decode};
+use super::{CALL_RETRY, Client, Control, decode};
 
 impl Client {
     /// The coordinators as a quorum sees them. A partitioned coordinator reports all others as unreachable, so its view is
@@ -27,7 +27,7 @@ impl Client {
                 _ => Ok(reply),
             }
         };
-        let result = self.call(PATIENCE, request).await;
+        let result = self.call(CALL_RETRY, request).await;
         match (result, without_quorum.into_inner().unwrap_or_else(PoisonError::into_inner)) {
             (Err(_), Some(group)) => Ok(group),
             (result, _) => decode(&result?),

@@ -34,8 +34,8 @@ impl Client {
     ///
     /// # Errors
     /// No coordinator responded.
-    pub async fn status_or_last_known(&self, patience: Duration) -> Result<PlatformView> {
-        let view = Box::pin(self.first_status(patience)).await?;
+    pub async fn status_or_last_known(&self, retry_for: Duration) -> Result<PlatformView> {
+        let view = Box::pin(self.first_status(retry_for)).await?;
         let latest = Box::pin(self.leaders_status(&view)).await;
         Ok(latest.unwrap_or(view))
     }
@@ -50,24 +50,24 @@ impl Client {
         let mut client = control(dial::channel(Endpoints::new([endpoint]), tls));
         let response = rpc::within(LEADER_WAIT, client.status(StatusRequest::default())).await.ok()?;
         self.endpoints.try_first(endpoint);
-        self.hang_up();
+        self.disconnect();
         decode::<PlatformView>(response.get_ref()).ok()
     }
 
-    async fn first_status(&self, patience: Duration) -> Result<PlatformView> {
+    async fn first_status(&self, retry_for: Duration) -> Result<PlatformView> {
         let mut stale = BTreeMap::new();
         let (endpoint, view) = tokio::select! {
             biased;
-            result = Box::pin(self.status(patience)) => match result {
+            result = Box::pin(self.status(retry_for)) => match result {
                 Err(error) if exit::of(&error) == Exit::Unreachable => newest(&stale).ok_or(error)?,
                 result => return result,
             },
             Some(found) = Box::pin(self.query_all(&mut stale)) => found,
         };
         self.endpoints.try_first(&endpoint);
-        self.hang_up();
+        self.disconnect();
         if view.stale.is_none() && self.lacks_coordinators(&view) && self.connected().await.is_ok() {
-            self.learn(&view).await;
+            self.discover_coordinators(&view).await;
         }
         Ok(view)
     }

@@ -7,8 +7,8 @@ use serde_json::json;
 
 use crate::app::App;
 use crate::args::{Target, TopArgs};
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE, decode};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::exit::Exit;
 use crate::output::{Paint, Table, Tone, clean};
 
@@ -24,7 +24,7 @@ pub async fn run(app: &App, target: &Target, args: &TopArgs) -> Result<Exit> {
         } else {
             ("Cancel the statement of", "Cancelled the statement of")
         };
-        app.agree(Care::Disruptive, &format!("{verb} session {session}? Its client gets an error."))?;
+        app.confirm(Risk::Disruptive, &format!("{verb} session {session}? Its client gets an error."))?;
         cancel(&client, CancelStatementRequest { target, session: session.clone(), terminate }).await?;
         match console.is_json() {
             true => console.json(&json!({ "session": session, "terminated": terminate }))?,
@@ -49,11 +49,11 @@ pub async fn run(app: &App, target: &Target, args: &TopArgs) -> Result<Exit> {
 }
 
 pub async fn fetch(client: &Client, request: ActivityRequest) -> Result<ActivityView> {
-    decode(&client.call(PATIENCE, async |mut control| control.activity(request.clone()).await).await?)
+    decode(&client.call(CALL_RETRY, async |mut control| control.activity(request.clone()).await).await?)
 }
 
 pub async fn cancel(client: &Client, request: CancelStatementRequest) -> Result<()> {
-    client.call(PATIENCE, async |mut control| control.cancel_statement(request.clone()).await).await?;
+    client.call(CALL_RETRY, async |mut control| control.cancel_statement(request.clone()).await).await?;
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! `muster apply`: shows the plan, asks, applies, and waits until the platform is as the spec says.
+//! `muster apply`: shows the plan, confirms it, applies it, and waits until the platform matches the spec.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use muster_proto::control::{ApplyPinnedRequest, SpecRequest};
 use serde_json::json;
 use tonic::{Code, Status};
 
-use super::plan::{fetch, judge, refused, require_phases};
+use super::plan::{decode_plan, fetch, refused, require_phases};
 use super::secret::declared::require_set;
 use crate::app::App;
 use crate::args::{ApplyArgs, WaitFor};
-use crate::ask::{Care, confirm};
-use crate::client::{Client, PATIENCE};
+use crate::ask::{Risk, confirm};
+use crate::client::{CALL_RETRY, Client};
 use crate::exit::{self, Exit, Failure};
 use crate::images::{build, lookup};
 use crate::output::clean;
@@ -37,7 +37,7 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
     let (plan, mut images) = trace.step("plan", fetch(&client, console, &file)).await?;
     require_phases(&args.scope, &plan)?;
     if !console.is_json() {
-        // Nobody has to read it: --at or --yes has agreed to it, or a question follows.
+        // A failed write is ignored: --at or --yes has confirmed the plan, or a prompt follows.
         console.say(pages::plan(&plan, console.paint)).ok();
     }
     if !plan.refusals.is_empty() {
@@ -47,7 +47,7 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
         require_checked(&images)?;
     }
     if !plan.changes.is_empty() && args.at.is_none() {
-        confirm(console, app.globals.yes, Care::Disruptive, "Apply this plan?", "pass --at INDEX or --yes")?;
+        confirm(console, app.globals.yes, Risk::Disruptive, "Apply this plan?", "pass --at INDEX or --yes")?;
     }
     let deferred = if args.no_build {
         build::Deferred::default()
@@ -58,7 +58,7 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
         trace.step("build images", build).await.context("nothing was applied")?
     };
     let before = Before::read(&client).await?;
-    // What was shown is what is applied: a change in between is refused, also without --at.
+    // Apply exactly the plan that was shown. A concurrent change is refused, even without --at.
     let (applied, mut plan) =
         apply(app, &client, &file, args.at.unwrap_or(plan.index), &images, &trace).await?;
     deferred.build(&client, console).await;
@@ -86,11 +86,11 @@ pub async fn run(app: &App, args: &ApplyArgs) -> Result<Exit> {
             plan.warnings.push(line);
         }
     }
-    // It is applied, reached or not.
+    // The spec has been applied, so report it even if the wait failed.
     trace.report(&client, applied, reached.as_ref().err()).await;
-    let told = report(app, args.wait, &plan, applied, &reached, trace.id());
+    let output = report(app, args.wait, &plan, applied, &reached, trace.id());
     reached?;
-    told.map(|()| Exit::Ok)
+    output.map(|()| Exit::Ok)
 }
 
 /// An apply that cannot see a new version of an app must not pass for its deployment.
@@ -109,7 +109,7 @@ fn require_checked(images: &ImagePlan) -> Result<(), Failure> {
 
 fn refuse(app: &App, file: &SpecFile, plan: &PlanView) -> anyhow::Error {
     if app.console.is_json() {
-        // The refusal counts, whether anybody reads it or not.
+        // A closed pipe must not hide the refusal.
         app.console.json(&json!({ "code": exit::PLAN_REFUSED, "index": 0, "plan": plan })).ok();
     }
     refused(&app.console, file, plan)
@@ -123,7 +123,7 @@ async fn apply(
     images: &ImagePlan,
     trace: &ApplyTrace,
 ) -> Result<(LogIndex, PlanView)> {
-    // One caller for all tries: a reply that got lost is not a second change.
+    // All retries share one idempotency key, so a lost response cannot cause a second change.
     let request = SpecRequest {
         caller: client.caller(),
         yaml: file.filled.clone(),
@@ -132,7 +132,7 @@ async fn apply(
     };
     let reply = if images.pins.is_empty() {
         client
-            .call(PATIENCE, async |mut control| {
+            .call(CALL_RETRY, async |mut control| {
                 control.apply(ApplyTrace::request(request.clone())).await.inspect(|reply| trace.learn(reply))
             })
             .await
@@ -140,7 +140,7 @@ async fn apply(
         let request =
             ApplyPinnedRequest { spec: Some(request), pins: serde_json::to_vec(&images.pins)?.into() };
         client
-            .call(PATIENCE, async |mut control| {
+            .call(CALL_RETRY, async |mut control| {
                 control
                     .apply_pinned(ApplyTrace::request(request.clone()))
                     .await
@@ -149,14 +149,14 @@ async fn apply(
             .await
     };
     let reply = reply.map_err(outdated)?;
-    let plan = judge(&app.console, file, &reply)?;
+    let plan = decode_plan(&app.console, file, &reply)?;
     if reply.index == 0 || !plan.refusals.is_empty() {
         return Err(refuse(app, file, &plan));
     }
     Ok((LogIndex(reply.index), plan))
 }
 
-/// Whoever agreed to a plan must see the new one first: the same `--at` would be refused again.
+/// Turns a stale-index error into the advice to plan again. A retry with the same `--at` would also be refused.
 fn outdated(status: Status) -> anyhow::Error {
     if status.code() == Code::Aborted {
         let message = "the platform has changed since the plan; run `muster plan` again";
@@ -170,7 +170,7 @@ async fn require_secrets(client: &Client, plan: &PlanView) -> Result<()> {
     if plan.sections.iter().all(|section| section.code != PlanSection::SECRETS_NOT_SET.0) {
         return Ok(());
     }
-    let mut services = client.status(PATIENCE).await?.services;
+    let mut services = client.status(CALL_RETRY).await?.services;
     services.retain(|one| !wait::is_backup(one));
     require_set(&services)
 }
@@ -202,7 +202,7 @@ async fn services(client: &Client, file: &SpecFile, is_whole: bool) -> Result<BT
     if is_whole && let Ok(parsed) = muster_spec::parse(&file.filled) {
         return Ok(parsed.spec.services.into_keys().collect());
     }
-    let view = client.status(PATIENCE).await?;
+    let view = client.status(CALL_RETRY).await?;
     // The platform can also have services that are being removed, which never become healthy.
     if let Ok(parsed) = muster_spec::parse(&file.filled) {
         let exists = |name: &Name| view.services.iter().any(|one| one.name == *name);

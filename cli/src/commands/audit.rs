@@ -1,4 +1,4 @@
-//! `muster audit`: who did what.
+//! `muster audit`: prints the audit log.
 
 use anyhow::Result;
 use muster_model::view::AuditView;
@@ -7,7 +7,7 @@ use muster_proto::control::EventsRequest;
 use crate::age::utc;
 use crate::app::App;
 use crate::args::{AuditArgs, AuditCommand};
-use crate::client::{PATIENCE, collect, decode};
+use crate::client::{CALL_RETRY, collect, decode};
 use crate::exit::Exit;
 use crate::output::{Table, Tone};
 
@@ -17,7 +17,7 @@ pub async fn run(app: &App, args: &AuditArgs) -> Result<Exit> {
     }
     let tail = args.tail;
     let request = EventsRequest { from: 0, tail, follow: false, allow_stale: false };
-    let mut stream = app.client()?.call(PATIENCE, async |mut control| control.audit(request).await).await?;
+    let mut stream = app.client()?.call(CALL_RETRY, async |mut control| control.audit(request).await).await?;
     let entries: Vec<AuditView> = collect(&mut stream).await?.iter().map(decode).collect::<Result<_>>()?;
     if app.console.is_json() {
         app.console.json(&entries)?;

@@ -1,4 +1,4 @@
-//! `muster ca`: the platform's CA, and a new one in its place.
+//! `muster ca`: shows and rotates the platform's CA.
 
 use std::time::{Duration, Instant};
 
@@ -13,8 +13,8 @@ use muster_runtime::certificate::CaFacts;
 use crate::age::{age, utc};
 use crate::app::App;
 use crate::args::CaCommand;
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE, WATCHING, decode};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY, decode};
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone, clean};
 use crate::progress::Progress;
@@ -31,10 +31,10 @@ pub async fn run(app: &App, command: Option<CaCommand>) -> Result<Exit> {
     }
 }
 
-/// Prints the certificates of the CAs. Works without a coordinator too: then those are printed that were known last.
+/// Prints the CA certificates. If no coordinator responds, prints those stored in the context.
 async fn print(app: &App) -> Result<Exit> {
     let client = app.client()?;
-    // Only so that the context has the present ones.
+    // Called only to refresh the context.
     fetch(&client, Duration::ZERO).await.ok();
     let pem = client.context().ca_pem;
     if app.console.is_json() {
@@ -45,22 +45,22 @@ async fn print(app: &App) -> Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// The CAs, which the context has then, too. It learns them by the hello of a connection: if a rotation began or ended since, there
-/// is another one.
-async fn fetch(client: &Client, patience: Duration) -> Result<CaView> {
-    let ask = async || client.call(patience, async |mut control| control.ca(CaRequest {}).await).await;
+/// Fetches the CAs, and updates the context to match. The context is refreshed when a connection opens, so this reconnects
+/// if a rotation has started or ended since then.
+async fn fetch(client: &Client, retry_for: Duration) -> Result<CaView> {
+    let ask = async || client.call(retry_for, async |mut control| control.ca(CaRequest {}).await).await;
     let view: CaView = decode(&ask().await?)?;
     let own = CaFacts::all(&client.context().ca_pem)?;
     if own.iter().map(|ca| ca.digest.to_string()).eq(view.cas.iter().map(|ca| ca.digest.clone())) {
         return Ok(view);
     }
-    client.hang_up();
+    client.disconnect();
     decode(&ask().await?)
 }
 
 async fn show(app: &App) -> Result<Exit> {
     let client = app.client()?;
-    let view = fetch(&client, PATIENCE).await?;
+    let view = fetch(&client, CALL_RETRY).await?;
     if app.console.is_json() {
         app.console.json(&view)?;
         return Ok(Exit::Ok);
@@ -88,7 +88,7 @@ fn line(wait: &CaWait) -> String {
 
 async fn rotate(app: &App, without: &[Name], within: Span) -> Result<Exit> {
     let client = app.client()?;
-    let before = fetch(&client, PATIENCE).await?;
+    let before = fetch(&client, CALL_RETRY).await?;
     if before.begun.is_some() && without.is_empty() {
         app.console.note("a CA rotation is already running; watching it");
     } else {
@@ -107,19 +107,19 @@ async fn begin(app: &App, client: &Client, without: &[Name]) -> Result<()> {
             names.join(", ")
         )
     };
-    let care = without.first().map_or(Care::Disruptive, |first| Care::Destructive(first.as_str()));
-    app.agree(care, &question)?;
+    let risk = without.first().map_or(Risk::Disruptive, |first| Risk::Destructive(first.as_str()));
+    app.confirm(risk, &question)?;
     let request = RotateCaRequest { caller: client.caller(), without: names };
-    client.call(PATIENCE, async |mut control| control.rotate_ca(request.clone()).await).await?;
+    client.call(CALL_RETRY, async |mut control| control.rotate_ca(request.clone()).await).await?;
     Ok(())
 }
 
-/// Looks on new connections: each brings this operator's own certificate and CAs up to date.
+/// Follows a rotation. Each poll reconnects, which refreshes the operator's own certificate and CAs.
 async fn watch(app: &App, client: &Client, within: Span) -> Result<Exit> {
     let (began, mut progress) = (Instant::now(), Progress::new(&app.console));
     loop {
-        client.hang_up();
-        let view = fetch(client, WATCHING).await?;
+        client.disconnect();
+        let view = fetch(client, WATCH_RETRY).await?;
         if view.begun.is_none() {
             drop(progress);
             return done(app, &view, began.elapsed());

@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use crate::app::App;
 use crate::args::{ConnArgs, LoginArgs};
-use crate::client::{Client, PATIENCE, decode};
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone};
@@ -66,7 +66,7 @@ pub async fn run(app: &App, args: &ConnArgs) -> Result<Exit> {
         details: true,
         read: login.read,
     };
-    let view = client.call(PATIENCE, async |mut control| control.conn(request.clone()).await).await?;
+    let view = client.call(CALL_RETRY, async |mut control| control.conn(request.clone()).await).await?;
     let selects = login.format.is_some() || args.part.is_some() || login.read || args.published;
     let details = match decode(&view)? {
         Reply::Details(details) => details,

@@ -1,4 +1,4 @@
-//! `muster context`: which platform, as whom.
+//! `muster context`: manages the stored platforms and credentials.
 
 use std::path::Path;
 
@@ -23,12 +23,12 @@ pub fn run(app: &App, command: &ContextCommand) -> Result<Exit> {
         ContextCommand::Ls => list(app, &contexts),
         ContextCommand::Use { name } => {
             contexts.set_current(name)?;
-            said(app, name, true, &format!("Using context {name}"))
+            print_result(app, name, true, &format!("Using context {name}"))
         }
     }
 }
 
-/// The first one is used from now on; a later one only when told so.
+/// Stores a context. Only the first one becomes current automatically.
 fn import(app: &App, contexts: &Contexts, file: &Path, name: Option<&Name>) -> Result<Exit> {
     let context = Context::load(file).with_context(|| format!("context {}", file.display()))?;
     let name = name.unwrap_or(&context.platform);
@@ -43,14 +43,19 @@ fn import(app: &App, contexts: &Contexts, file: &Path, name: Option<&Name>) -> R
     context.store(&path)?;
     if contexts.current().is_none() {
         contexts.set_current(name)?;
-        return said(app, name, true, &format!("Imported and selected context {name}"));
+        return print_result(app, name, true, &format!("Imported and selected context {name}"));
     }
     let in_use = contexts.current().as_ref() == Some(name);
-    said(app, name, in_use, &format!("Imported context {name}; select it with `muster context use {name}`"))
+    print_result(
+        app,
+        name,
+        in_use,
+        &format!("Imported context {name}; select it with `muster context use {name}`"),
+    )
 }
 
-/// Whether the stored one is another operator, or another key, of the same platform. After a rebuild the CA is another
-/// one, and no key of before is worth anything.
+/// Whether the import would overwrite a different key for the same CA. A rebuild replaces the CA, so keys from before it
+/// need no protection.
 fn loses_a_key(stored: &Context, new: &Context) -> bool {
     let cas = |context: &Context| CaFacts::all(&context.ca_pem).unwrap_or_default();
     let known = cas(stored);
@@ -58,7 +63,7 @@ fn loses_a_key(stored: &Context, new: &Context) -> bool {
     same_platform && stored.key_pem.expose() != new.key_pem.expose()
 }
 
-fn said(app: &App, name: &Name, in_use: bool, text: &str) -> Result<Exit> {
+fn print_result(app: &App, name: &Name, in_use: bool, text: &str) -> Result<Exit> {
     if app.console.is_json() {
         app.console.json(&json!({ "name": name, "in_use": in_use }))?;
     } else {
@@ -110,7 +115,7 @@ mod tests {
     use super::*;
     use crate::args::Globals;
     use crate::console::{Console, Format};
-    use muster_runtime::ca::{Ca, LEAF_LIFE};
+    use muster_runtime::ca::{Ca, LEAF_LIFETIME};
     use muster_runtime::identity::{Identity, Role};
     use muster_runtime::keys::NodeKey;
 
@@ -119,7 +124,8 @@ mod tests {
         let key = NodeKey::generate().unwrap();
         let who =
             Identity { platform: platform.clone(), role: Role::Admin, id: id.clone(), name: id.clone() };
-        let certificate_pem = ca.issue(&key.csr(&id).unwrap(), &who, LEAF_LIFE, 1_000_000_000).unwrap().pem;
+        let certificate_pem =
+            ca.issue(&key.csr(&id).unwrap(), &who, LEAF_LIFETIME, 1_000_000_000).unwrap().pem;
         let (endpoints, pins, ca_pem) = (Vec::new(), Vec::new(), ca.pem().to_owned());
         let path = dir.join("new.json");
         Context { platform, endpoints, pins, ca_pem, certificate_pem, key_pem: key.pem() }
@@ -129,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn another_key_of_the_same_platform_is_replaced_only_when_that_is_said() {
+    fn replacing_a_key_of_the_same_platform_needs_confirmation() {
         let dir = tempfile::tempdir().unwrap();
         let contexts = Contexts::in_dir(&dir.path().join("muster"));
         let (console, out, _) = Console::buffered(Format::Json, "");

@@ -1,4 +1,4 @@
-//! `muster coordinator`: those who decide.
+//! `muster coordinator`: lists and removes the members of the Raft group.
 
 use anyhow::Result;
 use muster_model::view::CoordinatorDetail;
@@ -6,8 +6,8 @@ use muster_proto::control::RemoveCoordinatorRequest;
 
 use crate::app::App;
 use crate::args::CoordinatorCommand;
-use crate::ask::Care;
-use crate::client::PATIENCE;
+use crate::ask::Risk;
+use crate::client::CALL_RETRY;
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone, clean};
 use crate::setup::record::Record;
@@ -83,18 +83,19 @@ async fn remove(app: &App, wanted: &str) -> Result<Exit> {
         is_name || one.endpoint == wanted || one.id.to_string() == wanted
     };
     let known = group.coordinators.iter().find(is_it);
-    // `muster status` calls it by its endpoint; the coordinators take a name or a number.
+    // `muster status` shows endpoints, but the API accepts only a name or a node id.
     let number = known.filter(|one| one.endpoint == wanted).map(|one| one.id.to_string());
     let state = match known {
         Some(one) if one.reachable => "It is running; it will stop, and its key will be revoked.",
         Some(_) => "It is unreachable; confirm only if it will not return with its current data.",
         None => "No current coordinator has this name; the keys of a former one will be revoked.",
     };
-    app.agree(Care::Destructive(wanted), &format!("Permanently remove coordinator {wanted}? {state}"))?;
+    app.confirm(Risk::Destructive(wanted), &format!("Permanently remove coordinator {wanted}? {state}"))?;
     let coordinator = number.unwrap_or_else(|| wanted.to_owned());
     let request = RemoveCoordinatorRequest { caller: client.caller(), coordinator };
-    let changed =
-        client.call(PATIENCE, async |mut control| control.remove_coordinator(request.clone()).await).await?;
+    let changed = client
+        .call(CALL_RETRY, async |mut control| control.remove_coordinator(request.clone()).await)
+        .await?;
     if let Some(removed) = known {
         let path = app.context_path()?;
         let mut record = Record::load(&path)?;

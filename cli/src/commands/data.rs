@@ -12,8 +12,8 @@ use super::restore;
 use crate::age::utc;
 use crate::app::App;
 use crate::args::DataCommand;
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE, decode};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone, clean};
 
@@ -36,8 +36,9 @@ pub async fn run(app: &App, command: DataCommand) -> Result<Exit> {
             let kept = find(&all, &id)?;
             confirm_restore(app, &client, kept, into.as_ref(), allow_empty).await?;
             let request = KeptRequest { caller: client.caller(), id, into: text(into.as_ref()), allow_empty };
-            let started =
-                client.call(PATIENCE, async |mut control| control.recall_data(request.clone()).await).await?;
+            let started = client
+                .call(CALL_RETRY, async |mut control| control.recall_data(request.clone()).await)
+                .await?;
             restore::follow(app, &client, &started, wait.detach).await
         }
         DataCommand::Rm { id } => delete(app, &client, find(&all, &id)?).await,
@@ -45,7 +46,7 @@ pub async fn run(app: &App, command: DataCommand) -> Result<Exit> {
 }
 
 async fn fetch(client: &Client) -> Result<Vec<KeptView>> {
-    decode(&client.call(PATIENCE, async |mut control| control.kept_data(KeptDataRequest {}).await).await?)
+    decode(&client.call(CALL_RETRY, async |mut control| control.kept_data(KeptDataRequest {}).await).await?)
 }
 
 fn text(slot: Option<&Slot>) -> String {
@@ -60,7 +61,7 @@ pub async fn warn_of_empty_members(app: &App, client: &Client, service: &Name, m
     if all.is_empty() {
         return Ok(());
     }
-    let view = client.status(PATIENCE).await?;
+    let view = client.status(CALL_RETRY).await?;
     let present = view.services.iter().flat_map(|one| &one.members);
     let is_new = |slot: &&Slot| {
         slot.service == *service && slot.index <= members && present.clone().all(|it| it.slot != **slot)
@@ -123,7 +124,7 @@ async fn confirm_restore(
     allow_empty: bool,
 ) -> Result<()> {
     let (service, since) = (into.map_or_else(|| owner(kept), |slot| slot.service.as_str()), utc(kept.at));
-    let view = client.status(PATIENCE).await?;
+    let view = client.status(CALL_RETRY).await?;
     if !(kept.restorable || into.is_some()) || view.services.iter().all(|one| one.name.as_str() != service) {
         return Ok(());
     }
@@ -136,12 +137,12 @@ async fn confirm_restore(
     };
     let question =
         format!("{what} unavailable meanwhile. Later writes are only in its present data, which is kept.");
-    app.agree(Care::Destructive(service), &question)
+    app.confirm(Risk::Destructive(service), &question)
 }
 
 async fn dismiss(app: &App, client: &Client, service: &Name) -> Result<Exit> {
     let request = DismissDataRequest { caller: client.caller(), service: service.to_string() };
-    client.call(PATIENCE, async |mut control| control.dismiss_data(request.clone()).await).await?;
+    client.call(CALL_RETRY, async |mut control| control.dismiss_data(request.clone()).await).await?;
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "service": service, "dismissed": true }))?;
     } else {
@@ -155,9 +156,9 @@ async fn delete(app: &App, client: &Client, kept: &KeptView) -> Result<Exit> {
     let (service, id) = (owner(kept), clean(&kept.id));
     let question =
         format!("Permanently DELETE the data of {service} that has been kept since {} UTC?", utc(kept.at));
-    app.agree(Care::Destructive(service), &question)?;
+    app.confirm(Risk::Destructive(service), &question)?;
     let request = KeptRequest { caller: client.caller(), id: kept.id.clone(), ..KeptRequest::default() };
-    client.call(PATIENCE, async |mut control| control.discard_data(request.clone()).await).await?;
+    client.call(CALL_RETRY, async |mut control| control.discard_data(request.clone()).await).await?;
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "id": kept.id, "deleted": true }))?;
     } else {

@@ -1,4 +1,4 @@
-//! `muster drill`: breaks something on purpose, with an outside hand where one is needed, and prints what it cost.
+//! `muster drill`: injects a fault, through the operator's command if necessary, and reports its effect.
 
 mod export;
 pub mod history;
@@ -21,7 +21,7 @@ use super::op;
 use crate::age::age;
 use crate::app::App;
 use crate::args::{DrillArgs, DrillCommand, ReportFiles};
-use crate::ask::Care;
+use crate::ask::Risk;
 use crate::client::Client;
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
@@ -43,12 +43,12 @@ pub async fn run(app: &App, command: DrillCommand) -> Result<Exit> {
 
 async fn run_file(app: &App, args: DrillArgs) -> Result<Exit> {
     let file = drills::read(&args.file, app.console.err_paint)?;
-    let (yaml, service) = aim(&file.filled, args.service.as_ref())
+    let (yaml, service) = with_target(&file.filled, args.service.as_ref())
         .with_context(|| format!("{}: no top-level `service:`; add it, or pass --service", file.name))?;
-    // Whoever brings a command for the fault is the hand that does it.
+    // A fault command implies that the fault is injected from outside the platform.
     let yaml = if args.fault_command.is_some() { replace(&yaml, "by", "outside") } else { yaml };
     let question = format!("Run this drill on {service}? It injects a real fault.");
-    app.agree(Care::Disruptive, &question)?;
+    app.confirm(Risk::Disruptive, &question)?;
     let export = Export::open(&args.files, Some(Path::new(&args.file)))?;
     let name = value_of(&yaml, "name").unwrap_or(&file.name).to_owned();
     let mut report = None;
@@ -114,7 +114,7 @@ async fn execute(
             Err(cancelled(&client, id, interrupted.into()).await)
         }
     };
-    // Nothing is worse than a host that stays dark.
+    // A failed undo takes precedence, because the host may still be down.
     undone.and(ended)
 }
 
@@ -124,7 +124,7 @@ pub async fn start(client: &Client, console: &Console, service: &str, yaml: Stri
     op::start(client, op::request("drill", service, String::new(), Some(Parameter::DrillYaml(yaml)))).await
 }
 
-/// Ends a drill that we no longer help along; it would wait for us.
+/// Cancels a drill after a local error. It would otherwise keep waiting for this command.
 async fn cancelled(client: &Client, id: OperationId, error: anyhow::Error) -> anyhow::Error {
     match op::steer(client, id, "cancel").await {
         Ok(()) => error.context(format!("drill {id} was cancelled")),
@@ -134,8 +134,8 @@ async fn cancelled(client: &Client, id: OperationId, error: anyhow::Error) -> an
     }
 }
 
-/// The YAML with the service that it is done to, and that service.
-fn aim(yaml: &str, service: Option<&Name>) -> Option<(String, String)> {
+/// The drill's YAML with `service` applied, and the name of the target service.
+fn with_target(yaml: &str, service: Option<&Name>) -> Option<(String, String)> {
     if let Some(service) = service {
         return Some((replace(yaml, "service", service.as_str()), service.to_string()));
     }
@@ -149,7 +149,7 @@ fn value_of<'a>(yaml: &'a str, key: &str) -> Option<&'a str> {
     (!value.is_empty()).then_some(value)
 }
 
-/// The YAML with another value of a key at its top level, or with that key.
+/// Sets or adds a top-level key in the YAML.
 pub fn replace(yaml: &str, key: &str, value: &str) -> String {
     let head = format!("{key}:");
     let mut lines: Vec<String> = yaml.lines().map(str::to_owned).collect();
@@ -206,7 +206,7 @@ impl FaultCommands {
 
     async fn fault(&mut self, view: &OperationView) -> Result<()> {
         let (Some(command), Some(host)) = (&self.fault_command, waiting_host(view)) else { return Ok(()) };
-        // Noted before it runs: half a fault is undone too.
+        // Recorded first, so that a command that fails halfway is undone too.
         self.done = Some((host.clone(), Instant::now()));
         shell::run(&self.console, &command.replace("{host}", &host)).await
     }
@@ -218,11 +218,11 @@ impl FaultCommands {
         }
     }
 
-    /// Undoes the fault, once, if it was begun.
+    /// Undoes the fault, unless it was never injected or is already undone.
     async fn undo(&mut self) -> Result<()> {
         match (&self.undo_command, &self.done) {
             (Some(command), Some((host, _))) if !self.undone => {
-                shell::run_to_its_end(&self.console, &command.replace("{host}", host))
+                shell::run_uninterruptible(&self.console, &command.replace("{host}", host))
                     .await
                     .context("the undo command failed, so the fault MAY STILL BE ACTIVE")?;
                 self.undone = true;
@@ -254,7 +254,7 @@ fn report(app: &App, view: &OperationView) -> Result<Exit> {
         (_, Some(report)) => app.console.say(pages::drill::text(report, app.console.paint)),
         _ => Ok(()),
     };
-    // A reader who left must not make a success of a drill that was none.
+    // A closed pipe must not turn a failed drill into exit code 0.
     match verdict(view, parsed.as_ref())? {
         Exit::Ok => shown.map(|()| Exit::Ok),
         missed => Ok(missed),
@@ -273,7 +273,7 @@ fn verdict(view: &OperationView, report: Option<&DrillReport>) -> Result<Exit> {
     }
     match (view.state, report) {
         (OperationState::Cancelled | OperationState::NeedsOperator, _) => {
-            wait::judge(view).map(|()| Exit::Ok)
+            wait::require_success(view).map(|()| Exit::Ok)
         }
         (_, Some(report)) if report.failure.is_none() && !report.passed => Ok(Exit::Missed),
         (OperationState::Done, _) => Ok(Exit::Ok),
@@ -341,12 +341,12 @@ mod tests {
     #[test]
     fn the_service_option_replaces_the_files_line() {
         let yaml = "drill: 1\nname: x\nservice: pg-main # the database\nfault: kill-host\n";
-        assert_eq!(aim(yaml, None).unwrap(), (yaml.to_owned(), "pg-main".to_owned()));
-        let (aimed, service) = aim(yaml, Some(&sample::name("other"))).unwrap();
+        assert_eq!(with_target(yaml, None).unwrap(), (yaml.to_owned(), "pg-main".to_owned()));
+        let (aimed, service) = with_target(yaml, Some(&sample::name("other"))).unwrap();
         assert_eq!(aimed, "drill: 1\nname: x\nservice: other\nfault: kill-host\n");
         assert_eq!(service, "other");
-        assert!(aim("drill: 1\n", None).is_none());
-        assert_eq!(aim("drill: 1\n", Some(&sample::name("a"))).unwrap().0, "drill: 1\nservice: a\n");
+        assert!(with_target("drill: 1\n", None).is_none());
+        assert_eq!(with_target("drill: 1\n", Some(&sample::name("a"))).unwrap().0, "drill: 1\nservice: a\n");
     }
 
     #[test]

@@ -6,13 +6,13 @@ use muster_model::spec::GATEWAY_KIND;
 use super::op;
 use crate::app::App;
 use crate::args::EntryCommand;
-use crate::ask::Care;
-use crate::client::PATIENCE;
+use crate::ask::Risk;
+use crate::client::CALL_RETRY;
 use crate::exit::{Exit, Failure};
 
 pub async fn run(app: &App, EntryCommand::Move { host, gateway, wait }: EntryCommand) -> Result<Exit> {
     let client = app.client()?;
-    let view = client.status(PATIENCE).await?;
+    let view = client.status(CALL_RETRY).await?;
     let gateways = view.services.iter().filter(|it| {
         it.kind.as_str() == GATEWAY_KIND && gateway.as_ref().is_none_or(|name| it.name == *name)
     });
@@ -31,8 +31,8 @@ pub async fn run(app: &App, EntryCommand::Move { host, gateway, wait }: EntryCom
                 .into());
         }
     };
-    app.agree(
-        Care::Disruptive,
+    app.confirm(
+        Risk::Disruptive,
         &format!("Move the floating address of {} to {host}? Open connections are lost.", slot.service),
     )?;
     let id =

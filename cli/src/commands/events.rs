@@ -1,4 +1,4 @@
-//! `muster events`: what happened.
+//! `muster events`: prints and follows the event log.
 
 use anyhow::Result;
 use muster_model::view::EventView;
@@ -9,7 +9,7 @@ use super::status;
 use crate::age::utc;
 use crate::app::App;
 use crate::args::TailArgs;
-use crate::client::{Client, PATIENCE, WATCHING, collect, decode, is_passing};
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY, collect, decode, is_transient};
 use crate::exit::Exit;
 use crate::output::{Table, Tone, clean};
 use crate::pages::stale_heading;
@@ -21,12 +21,12 @@ pub async fn run(app: &App, tail: &TailArgs) -> Result<Exit> {
 }
 
 pub async fn fetch(client: &Client, request: EventsRequest) -> Result<Vec<EventView>> {
-    let mut stream = client.call(PATIENCE, async |mut control| control.events(request).await).await?;
+    let mut stream = client.call(CALL_RETRY, async |mut control| control.events(request).await).await?;
     collect(&mut stream).await?.iter().map(decode).collect()
 }
 
 async fn list(app: &App, client: &Client, request: EventsRequest) -> Result<Exit> {
-    let view = client.status_or_last_known(PATIENCE).await?;
+    let view = client.status_or_last_known(CALL_RETRY).await?;
     let events = fetch(client, EventsRequest { allow_stale: view.stale.is_some(), ..request }).await?;
     if app.console.is_json() {
         status::print_json(app, &events, view.stale.is_some())?;
@@ -40,10 +40,10 @@ async fn list(app: &App, client: &Client, request: EventsRequest) -> Result<Exit
     status::require_current(&view)
 }
 
-/// Goes on after a broken connection where it was.
+/// Follows the events, and resumes after the last one if the connection is lost.
 async fn follow(app: &App, client: &Client, mut request: EventsRequest) -> Result<Exit> {
     loop {
-        let mut stream = client.call(WATCHING, async |mut control| control.events(request).await).await?;
+        let mut stream = client.call(WATCH_RETRY, async |mut control| control.events(request).await).await?;
         while let Some(event) = next(&mut stream).await? {
             request = EventsRequest { from: event.index.0 + 1, tail: 0, follow: true, allow_stale: false };
             if app.console.is_json() {
@@ -56,12 +56,12 @@ async fn follow(app: &App, client: &Client, mut request: EventsRequest) -> Resul
     }
 }
 
-/// The next event; none if the connection broke or was closed and is to be made again.
+/// The next event, or `None` if the stream must be reopened.
 async fn next(stream: &mut Streaming<View>) -> Result<Option<EventView>> {
     match stream.message().await {
         Ok(Some(view)) => decode(&view).map(Some),
         Ok(None) => Ok(None),
-        Err(status) if is_passing(&status) => Ok(None),
+        Err(status) if is_transient(&status) => Ok(None),
         Err(status) => Err(status.into()),
     }
 }

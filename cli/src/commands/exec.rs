@@ -13,12 +13,12 @@ use tonic::{Status, Streaming};
 use super::status;
 use crate::app::App;
 use crate::args::{ExecArgs, ProgramArgs, RunArgs, Target};
-use crate::client::{Client, Control, PATIENCE};
+use crate::client::{CALL_RETRY, Client, Control};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::terminal::{self, RawTerminal};
 
-/// Messages that wait for the coordinator.
+/// The capacity of the input queue, in messages.
 const QUEUE: usize = 16;
 /// The size of a terminal that has no counterpart on this machine.
 const DEFAULT_SIZE: TerminalSize = TerminalSize { rows: 24, columns: 80 };
@@ -47,7 +47,7 @@ pub async fn select(app: &App, client: &Client, target: &Target) -> Result<Slot>
     if let Some(slot) = &target.slot {
         return Ok(slot.clone());
     }
-    let (view, name) = (client.status(PATIENCE).await?, &target.service);
+    let (view, name) = (client.status(CALL_RETRY).await?, &target.service);
     let service = status::find(&view, name)?;
     let member = preferred(service).ok_or_else(|| {
         let hint = match service.kind.as_str() {
@@ -78,17 +78,17 @@ async fn attach(app: &App, client: &Client, target: ExecBegin, program: ProgramA
     // A terminal would echo piped input and hide its end.
     let terminal = size.or_else(|| (program.tty && !input).then_some(DEFAULT_SIZE));
     let begin = ExecBegin { argv: program.argv, terminal, input, ..target };
-    let (mut said, to) = start(client, &begin).await?;
+    let (mut responses, to) = start(client, &begin).await?;
     if begin.run.is_some() {
         // An empty message announces the start. Until then, Ctrl-C must end this process.
-        said.message().await?;
+        responses.message().await?;
     }
     let _raw = size.map(|_| RawTerminal::take()).transpose()?;
     if input {
         let (console, to) = (app.console.clone(), to.clone());
         tokio::task::spawn_blocking(move || read_input(&console, &to));
     }
-    converse(app, said, &to, size.is_some()).await
+    relay_output(app, responses, &to, size.is_some()).await
 }
 
 /// Runs a program and shows its standard error; returns its exit code and standard output. Its standard input stays open
@@ -96,21 +96,21 @@ async fn attach(app: &App, client: &Client, target: ExecBegin, program: ProgramA
 pub async fn capture(app: &App, slot: &Slot, argv: Vec<String>) -> Result<(i64, Vec<u8>)> {
     let begin = ExecBegin { slot: slot.to_string(), argv, input: true, ..ExecBegin::default() };
     let client = app.client()?;
-    let (said, _input) = start(&client, &begin).await?;
+    let (responses, _input) = start(&client, &begin).await?;
     let mut output = Vec::new();
     let each = |data: &[u8], errors: &[u8]| {
         output.extend_from_slice(data);
         app.console.raw_note(errors)
     };
-    Ok((receive(said, each).await?, output))
+    Ok((receive(responses, each).await?, output))
 }
 
 /// Passes a program's standard output and standard error to `each`, and returns its exit code.
 pub async fn receive(
-    mut said: Streaming<ExecOutput>,
+    mut responses: Streaming<ExecOutput>,
     mut each: impl FnMut(&[u8], &[u8]) -> Result<()>,
 ) -> Result<i64> {
-    while let Some(ExecOutput { data, errors, end }) = said.message().await? {
+    while let Some(ExecOutput { data, errors, end }) = responses.message().await? {
         each(&data, &errors)?;
         if let Some(end) = end {
             return Ok(end.code);
@@ -130,18 +130,18 @@ pub async fn start(
         let words = ReceiverStream::new(words);
         let response = if begin.run.is_some() { control.run(words).await } else { control.exec(words).await };
         match response {
-            Ok(said) => Ok(said.map(|said| (said, to))),
-            // Never asked a second time when the answer is lost.
+            Ok(responses) => Ok(responses.map(|responses| (responses, to))),
+            // Never retry after a lost response: the command could run twice.
             Err(status) if std::error::Error::source(&status).is_some() => {
                 Err(Status::unknown("the connection was lost; the command may or may not have run"))
             }
             Err(status) => Err(status),
         }
     };
-    Ok(client.call(PATIENCE, call).await?)
+    Ok(client.call(CALL_RETRY, call).await?)
 }
 
-/// Passes on what is typed or piped, until there is no more or nobody wants it.
+/// Forwards standard input until it ends or the receiver is dropped.
 pub fn read_input(console: &Console, to: &mpsc::Sender<ExecInput>) {
     loop {
         let data = console.read().unwrap_or_default();
@@ -152,10 +152,10 @@ pub fn read_input(console: &Console, to: &mpsc::Sender<ExecInput>) {
     }
 }
 
-/// Prints what it says until it ends; its exit code.
-async fn converse(
+/// Prints the command's output, forwards terminal resizes, and returns its exit code.
+async fn relay_output(
     app: &App,
-    mut said: Streaming<ExecOutput>,
+    mut responses: Streaming<ExecOutput>,
     to: &mpsc::Sender<ExecInput>,
     terminal: bool,
 ) -> Result<i64> {
@@ -163,7 +163,7 @@ async fn converse(
     let (mut output, mut errors) = (Vec::new(), Vec::new());
     loop {
         let message = tokio::select! {
-            message = said.message() => message?,
+            message = responses.message() => message?,
             Some(()) = resized.recv(), if terminal => {
                 to.send(ExecInput { terminal: terminal::size(), ..ExecInput::default() }).await.ok();
                 continue;

@@ -1,4 +1,4 @@
-//! `muster explain` and `muster whatif`: why something is as it is, and what a loss would do.
+//! `muster explain` and `muster whatif`: the reasons for the current state, and the effects of a failure.
 
 use anyhow::Result;
 use muster_model::ids::{Name, Slot};
@@ -7,7 +7,7 @@ use muster_proto::control::{ExplainRequest, WhatIfRequest};
 
 use crate::app::App;
 use crate::args::{Target, WhatIfCommand};
-use crate::client::{Client, PATIENCE, decode};
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::exit::Exit;
 use crate::pages;
 
@@ -22,10 +22,10 @@ pub async fn run(app: &App, about: &Target) -> Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// What is known about a service, a slot or a host.
+/// Fetches the explanation for a service, a slot or a host.
 pub async fn fetch(client: &Client, about: &str) -> Result<ExplainView> {
     let request = ExplainRequest { about: about.to_owned() };
-    let view = client.call(PATIENCE, async |mut control| control.explain(request.clone()).await).await?;
+    let view = client.call(CALL_RETRY, async |mut control| control.explain(request.clone()).await).await?;
     decode(&view)
 }
 
@@ -41,7 +41,7 @@ pub async fn what_if(app: &App, command: WhatIfCommand) -> Result<Exit> {
         }
     };
     let view =
-        app.client()?.call(PATIENCE, async |mut control| control.what_if(request.clone()).await).await?;
+        app.client()?.call(CALL_RETRY, async |mut control| control.what_if(request.clone()).await).await?;
     let view: WhatIfView = decode(&view)?;
     if app.console.is_json() {
         app.console.json(&view)?;

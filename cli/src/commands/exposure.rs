@@ -1,4 +1,4 @@
-//! `muster audit exposure`: TCP ports of the hosts that are open from here, beside those that the spec declares.
+//! `muster audit exposure`: scans the hosts' TCP ports from this machine, and compares them with the spec.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -18,16 +18,16 @@ use tokio::task::JoinSet;
 use super::plan;
 use crate::app::App;
 use crate::args::ExposureArgs;
-use crate::client::PATIENCE;
+use crate::client::CALL_RETRY;
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone};
 use crate::spec_file::diagnostics;
 
-/// Connections that are tried at once: below the usual limit of 1,024 files of a process.
-const AT_ONCE: usize = 256;
+/// The number of concurrent connections. It stays below the usual limit of 1,024 open files.
+const CONCURRENCY: usize = 256;
 const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
-/// Tried beside what is declared: the engines' and our own ports, and what is often open by mistake.
+/// Scanned in addition to the declared ports: those of the databases and of Muster, and others that are often left open.
 const WELL_KNOWN: &[u16] = &[
     21, 22, 23, 25, 53, 80, 111, 139, 389, 443, 445, 873, 1433, 2049, 2375, 2376, 2377, 2379, 2380, 3000,
     3306, 3389, 4222, 4369, 4444, 4567, 4568, 5000, 5001, 5432, 5672, 5900, 6032, 6033, 6222, 6379, 6443,
@@ -35,19 +35,18 @@ const WELL_KNOWN: &[u16] = &[
     9200, 9443, 10250, 11211, 15672, 16379, 26379, 27017, 33060, 51820,
 ];
 
-/// What a port said.
+/// The result of a connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Answer {
-    /// Somebody listens.
+enum PortState {
     Open,
-    /// The host said no.
+    /// The connection was refused.
     Closed,
-    /// Nothing came: dropped on the way, or the host is off.
+    /// No response: the packets were dropped, or the host is down.
     Silent,
 }
 
-/// What is to be thought of a port.
+/// How a port's state compares with the spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Verdict {
@@ -55,7 +54,7 @@ enum Verdict {
     Fine,
     /// Declared, and cannot be reached from here.
     Unreachable,
-    /// Open, and nobody declared it.
+    /// Open, but not declared.
     Exposed,
 }
 
@@ -65,16 +64,16 @@ struct Row {
     host: String,
     address: IpAddr,
     port: u16,
-    /// By what; absent = by nothing.
+    /// What declares the port, if anything.
     declared: Option<String>,
-    answer: Answer,
+    answer: PortState,
     verdict: Verdict,
 }
 
 /// Ports of one host, with what declares them.
 type Declared = BTreeMap<u16, String>;
 
-/// The whole answer of `-o json`.
+/// The output of `-o json`.
 #[derive(Debug, Serialize)]
 struct Exposure {
     rows: Vec<Row>,
@@ -89,7 +88,7 @@ pub async fn run(app: &App, args: &ExposureArgs) -> Result<Exit> {
         .map_err(|wrong| Failure::invalid_file(diagnostics::render(&file, &wrong, app.console.err_paint)))?;
     let client = app.client()?;
     let differs = !plan::of_spec(&client, &app.console, &file).await?.changes.is_empty();
-    let status = client.status(PATIENCE).await?;
+    let status = client.status(CALL_RETRY).await?;
     let timeout = Duration::from_millis(args.timeout.0.0).min(TIMEOUT_MAX);
     let mut exposure = scan(&parsed.spec, &status, args, timeout).await?;
     if differs {
@@ -99,7 +98,7 @@ pub async fn run(app: &App, args: &ExposureArgs) -> Result<Exit> {
         ));
     }
     let shown = show(app, &exposure);
-    // An open port is one, whoever has read it.
+    // A closed pipe must not hide an exposed port.
     if exposure.exposed == 0 {
         return shown.map(|()| Exit::Ok);
     }
@@ -129,8 +128,8 @@ async fn scan(
             .chain(args.ports.iter().cloned().flatten())
             .chain(args.allow.iter().cloned().flatten())
             .collect();
-        let answers = ask_all(address, &wanted, timeout).await?;
-        if answers.values().all(|answer| *answer == Answer::Silent) {
+        let answers = probe_all(address, &wanted, timeout).await?;
+        if answers.values().all(|answer| *answer == PortState::Silent) {
             let why = "it is down, or a firewall drops all traffic from this machine";
             exposure.notices.push(format!("{} ({address}) did not respond on any port: {why}", host.name));
         }
@@ -139,8 +138,8 @@ async fn scan(
             let allowed = args.allow.iter().any(|range| range.contains(&port));
             let by = declared
                 .remove(&port)
-                .or_else(|| (allowed && answer == Answer::Open).then(|| "--allow".to_owned()));
-            let Some(verdict) = judge(by.is_some(), answer) else { continue };
+                .or_else(|| (allowed && answer == PortState::Open).then(|| "--allow".to_owned()));
+            let Some(verdict) = classify(by.is_some(), answer) else { continue };
             exposure.exposed += usize::from(verdict == Verdict::Exposed);
             exposure.rows.push(Row {
                 host: host.name.to_string(),
@@ -155,18 +154,18 @@ async fn scan(
     Ok(exposure)
 }
 
-/// Nothing is said of a port that is neither declared nor open.
-fn judge(declared: bool, answer: Answer) -> Option<Verdict> {
+/// Returns `None` for a port that is neither declared nor open.
+fn classify(declared: bool, answer: PortState) -> Option<Verdict> {
     match (declared, answer) {
-        (true, Answer::Open) => Some(Verdict::Fine),
+        (true, PortState::Open) => Some(Verdict::Fine),
         (true, _) => Some(Verdict::Unreachable),
-        (false, Answer::Open) => Some(Verdict::Exposed),
+        (false, PortState::Open) => Some(Verdict::Exposed),
         (false, _) => None,
     }
 }
 
-/// Ports that are meant to be open on a host: its coordinator's, and what services with a member there publish on an
-/// address that is not only the host's own.
+/// The ports that should be open on a host: its coordinator's, and those that its members publish on an externally reachable
+/// address.
 fn declared(spec: &PlatformSpec, status: &PlatformView, host: &str, address: IpAddr) -> Declared {
     let mut all = Declared::new();
     for endpoint in status.coordinators.iter().filter_map(|one| one.endpoint.parse::<SocketAddr>().ok()) {
@@ -226,19 +225,23 @@ fn published(service: &ServiceSpec) -> Vec<SocketAddr> {
     entries.into_iter().flatten().filter_map(address).collect()
 }
 
-/// What each port of an address says.
+/// Probes the ports of one address concurrently.
 ///
 /// # Errors
-/// This machine cannot ask: it has no route, or too few files.
-async fn ask_all(address: IpAddr, ports: &BTreeSet<u16>, timeout: Duration) -> Result<BTreeMap<u16, Answer>> {
-    let turns = Arc::new(Semaphore::new(AT_ONCE));
+/// A local failure, such as a missing route or too many open files.
+async fn probe_all(
+    address: IpAddr,
+    ports: &BTreeSet<u16>,
+    timeout: Duration,
+) -> Result<BTreeMap<u16, PortState>> {
+    let permits = Arc::new(Semaphore::new(CONCURRENCY));
     let mut running = JoinSet::new();
     for port in ports.iter().copied() {
-        let turns = Arc::clone(&turns);
+        let permits = Arc::clone(&permits);
         running.spawn(async move {
-            let _turn = turns.acquire_owned().await;
+            let _permit = permits.acquire_owned().await;
             let to = SocketAddr::new(address, port);
-            ask(to, timeout).await.map(|answer| (port, answer)).with_context(|| format!("cannot scan {to}"))
+            probe(to, timeout).await.map(|answer| (port, answer)).with_context(|| format!("cannot scan {to}"))
         });
     }
     let mut answers = BTreeMap::new();
@@ -249,14 +252,14 @@ async fn ask_all(address: IpAddr, ports: &BTreeSet<u16>, timeout: Duration) -> R
     Ok(answers)
 }
 
-async fn ask(to: SocketAddr, timeout: Duration) -> std::io::Result<Answer> {
+async fn probe(to: SocketAddr, timeout: Duration) -> std::io::Result<PortState> {
     match tokio::time::timeout(timeout, TcpStream::connect(to)).await {
-        Err(_) => Ok(Answer::Silent),
-        Ok(Ok(_)) => Ok(Answer::Open),
+        Err(_) => Ok(PortState::Silent),
+        Ok(Ok(_)) => Ok(PortState::Open),
         Ok(Err(error)) => match error.kind() {
-            ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => Ok(Answer::Closed),
-            // A router or the last hop says that nobody is there.
-            ErrorKind::HostUnreachable | ErrorKind::TimedOut => Ok(Answer::Silent),
+            ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => Ok(PortState::Closed),
+            // A router reported the host as unreachable, or the kernel timed out.
+            ErrorKind::HostUnreachable | ErrorKind::TimedOut => Ok(PortState::Silent),
             _ => Err(error),
         },
     }
@@ -274,9 +277,9 @@ fn show(app: &App, exposure: &Exposure) -> Result<()> {
             Verdict::Exposed => (Tone::Bad, "EXPOSED"),
         };
         let open = match row.answer {
-            Answer::Open => "yes",
-            Answer::Closed => "no",
-            Answer::Silent => "no response",
+            PortState::Open => "yes",
+            PortState::Closed => "no",
+            PortState::Silent => "no response",
         };
         let declared = row.declared.clone().unwrap_or_else(|| "-".to_owned());
         table.row(tone, [row.host.clone(), row.port.to_string(), declared, open.into(), verdict.into()]);
@@ -309,7 +312,7 @@ services:
 ";
 
     #[test]
-    fn declared_is_what_can_be_reached_from_outside() {
+    fn only_externally_reachable_ports_are_declared() {
         let spec = muster_spec::parse(SPEC).unwrap().spec;
         let of = |host: &str, address: &str| {
             let all = declared(&spec, &sample::platform(), host, address.parse().unwrap());
@@ -321,22 +324,22 @@ services:
     }
 
     #[test]
-    fn only_what_is_declared_or_open_is_told() {
-        assert_eq!(judge(true, Answer::Open), Some(Verdict::Fine));
-        assert_eq!(judge(true, Answer::Silent), Some(Verdict::Unreachable));
-        assert_eq!(judge(false, Answer::Open), Some(Verdict::Exposed));
-        assert_eq!(judge(false, Answer::Closed), None);
+    fn only_declared_or_open_ports_are_reported() {
+        assert_eq!(classify(true, PortState::Open), Some(Verdict::Fine));
+        assert_eq!(classify(true, PortState::Silent), Some(Verdict::Unreachable));
+        assert_eq!(classify(false, PortState::Open), Some(Verdict::Exposed));
+        assert_eq!(classify(false, PortState::Closed), None);
     }
 
     #[tokio::test]
-    async fn an_open_port_is_told_from_a_closed_one() {
+    async fn a_probe_distinguishes_open_and_closed_ports() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let gone = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let [open, closed] = [&listener, &gone].map(|one| one.local_addr().unwrap().port());
         drop(gone);
         let address = listener.local_addr().unwrap().ip();
         let answers =
-            ask_all(address, &BTreeSet::from([open, closed]), Duration::from_secs(5)).await.unwrap();
-        assert_eq!(answers, BTreeMap::from([(open, Answer::Open), (closed, Answer::Closed)]));
+            probe_all(address, &BTreeSet::from([open, closed]), Duration::from_secs(5)).await.unwrap();
+        assert_eq!(answers, BTreeMap::from([(open, PortState::Open), (closed, PortState::Closed)]));
     }
 }

@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use crate::app::App;
 use crate::args::HostCommand;
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE, decode};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::commands::host_state::{find, named, set};
 use crate::commands::{explain, host_add, maintenance, operator};
 use crate::exit::{Exit, Failure};
@@ -23,16 +23,16 @@ use crate::output::clean;
 use crate::pages;
 use crate::progress::Progress;
 
-/// How often a host that is being emptied is looked at, and how often nothing may have moved before that counts.
-const LOOK_EVERY: Duration = Duration::from_millis(1_000);
-const QUIET_LOOKS: u32 = 5;
+/// The poll interval of a drain. The wait ends after [`QUIET_POLLS`] consecutive polls in which nothing is moving.
+const POLL_INTERVAL: Duration = Duration::from_millis(1_000);
+const QUIET_POLLS: u32 = 5;
 
-/// `host show` for programs.
+/// The JSON output of `host show`.
 #[derive(Serialize)]
-struct Shown<'a> {
+struct HostDetails<'a> {
     #[serde(flatten)]
     host: &'a HostView,
-    /// What is counted in `members`.
+    /// The members on the host. The field `members` has only their count.
     placed: &'a [MemberView],
 }
 
@@ -62,7 +62,7 @@ pub async fn run(app: &App, command: HostCommand) -> Result<Exit> {
 }
 
 async fn list(app: &App) -> Result<Exit> {
-    let view = app.client()?.status(PATIENCE).await?;
+    let view = app.client()?.status(CALL_RETRY).await?;
     if app.console.is_json() {
         app.console.json(&view.hosts)?;
     } else if view.hosts.is_empty() {
@@ -77,13 +77,13 @@ async fn list(app: &App) -> Result<Exit> {
 }
 
 async fn show(app: &App, name: &Name) -> Result<Exit> {
-    let view = app.client()?.status(PATIENCE).await?;
+    let view = app.client()?.status(CALL_RETRY).await?;
     let host = find(&view, name)?;
     let on_it = |member: &&MemberView| member.host == host.name;
     let members: Vec<MemberView> =
         view.services.iter().flat_map(|one| one.members.iter().filter(on_it)).cloned().collect();
     if app.console.is_json() {
-        app.console.json(&Shown { host, placed: &members })?;
+        app.console.json(&HostDetails { host, placed: &members })?;
         return Ok(Exit::Ok);
     }
     app.console.say(pages::hosts(std::slice::from_ref(host), view.at, app.console.paint))?;
@@ -114,14 +114,14 @@ fn details(host: &HostView) -> String {
     text
 }
 
-/// Lets the coordinators empty it, and says what stays and why.
+/// Starts a drain, waits for it, and reports the members that cannot move.
 async fn drain(app: &App, name: &Name, timeout: Span, detach: bool) -> Result<Exit> {
     let question = format!(
         "Drain {name}? Its members are replaced on other hosts; writes pause briefly during each switchover."
     );
-    app.agree(Care::Disruptive, &question)?;
+    app.confirm(Risk::Disruptive, &question)?;
     let client = app.client()?;
-    let status = client.status(PATIENCE).await?;
+    let status = client.status(CALL_RETRY).await?;
     let host = find(&status, name)?;
     let name = &host.name;
     if host.liveness == Liveness::Down {
@@ -142,7 +142,7 @@ async fn drain(app: &App, name: &Name, timeout: Span, detach: bool) -> Result<Ex
         }
         return Ok(Exit::Ok);
     }
-    let left = emptied(app, &client, name, Duration::from_millis(timeout.0.0)).await?;
+    let left = wait_for_drain(app, &client, name, Duration::from_millis(timeout.0.0)).await?;
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "host": name, "stays": left }))?;
     } else if left.is_empty() {
@@ -175,10 +175,10 @@ fn kept_warning(host: &Name, kept: &[KeptView]) -> Option<String> {
     })
 }
 
-/// The last thing that is done with a host.
+/// Removes a host permanently.
 async fn remove(app: &App, name: &Name) -> Result<Exit> {
     let client = app.client()?;
-    let status = client.status(PATIENCE).await?;
+    let status = client.status(CALL_RETRY).await?;
     let host = find(&status, name)?;
     let name = &host.name;
     let question = if host.liveness == Liveness::Down {
@@ -188,7 +188,7 @@ async fn remove(app: &App, name: &Name) -> Result<Exit> {
     } else {
         format!("Permanently remove {name}? Its agent is disconnected and its key is revoked.")
     };
-    let kept = client.call(PATIENCE, async |mut control| control.kept_data(KeptDataRequest {}).await).await;
+    let kept = client.call(CALL_RETRY, async |mut control| control.kept_data(KeptDataRequest {}).await).await;
     let kept: Vec<KeptView> = match kept {
         Err(status) if is_unknown_call(&status) => Vec::new(),
         kept => decode(&kept?)?,
@@ -196,10 +196,10 @@ async fn remove(app: &App, name: &Name) -> Result<Exit> {
     if let Some(warning) = kept_warning(name, &kept) {
         app.console.note(warning);
     }
-    app.agree(Care::Destructive(name.as_str()), &question)?;
+    app.confirm(Risk::Destructive(name.as_str()), &question)?;
     let request = RemoveHostRequest { caller: client.caller(), host: name.to_string() };
     let changed = client
-        .call(crate::client::WATCHING, async |mut control| control.remove_host(request.clone()).await)
+        .call(crate::client::WATCH_RETRY, async |mut control| control.remove_host(request.clone()).await)
         .await?;
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "index": changed.index }))?;
@@ -220,7 +220,7 @@ async fn remove(app: &App, name: &Name) -> Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// After a recovery: what was found there and is not in the spec goes.
+/// Retires the members that a recovery found on the host and that are not in the spec.
 async fn settle(app: &App, name: &Name) -> Result<Exit> {
     let client = app.client()?;
     let name = &named(&client, name).await?;
@@ -228,11 +228,11 @@ async fn settle(app: &App, name: &Name) -> Result<Exit> {
         "Retire the orphaned members on {name}? Members that are not in the spec are stopped, and their data is \
          quarantined on the host."
     );
-    let care = Care::Destructive(name.as_str());
-    app.agree(care, &question)?;
+    let risk = Risk::Destructive(name.as_str());
+    app.confirm(risk, &question)?;
     let request = SettleHostRequest { caller: client.caller(), host: name.to_string() };
     let changed =
-        client.call(PATIENCE, async |mut control| control.settle_host(request.clone()).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.settle_host(request.clone()).await).await?;
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "index": changed.index }))?;
     } else {
@@ -242,10 +242,10 @@ async fn settle(app: &App, name: &Name) -> Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// An operator's word that the hosts that are down are off, and stay so.
+/// Releases the mass-failure hold, once the operator confirms that the down hosts are powered off.
 async fn release_brake(app: &App) -> Result<Exit> {
     let client = app.client()?;
-    let status = client.status(PATIENCE).await?;
+    let status = client.status(CALL_RETRY).await?;
     let down = status.hosts.iter().filter(|host| host.liveness == Liveness::Down);
     let down: Vec<&str> = down.map(|host| host.name.as_str()).collect();
     let question = format!(
@@ -254,11 +254,11 @@ async fn release_brake(app: &App) -> Result<Exit> {
         down.join(", ")
     );
     if !down.is_empty() {
-        app.agree(Care::Disruptive, &question)?;
+        app.confirm(Risk::Disruptive, &question)?;
     }
     let request = ReleaseBrakeRequest { caller: client.caller() };
     let changed =
-        client.call(PATIENCE, async |mut control| control.release_brake(request.clone()).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.release_brake(request.clone()).await).await?;
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "index": changed.index, "down": down }))?;
     } else {
@@ -267,14 +267,14 @@ async fn release_brake(app: &App) -> Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Waits until nothing moves any more; what stays, with the reasons.
-async fn emptied(app: &App, client: &Client, name: &Name, timeout: Duration) -> Result<Vec<String>> {
+/// Waits until the drain ends, stalls or times out. Returns the reason for each remaining member.
+async fn wait_for_drain(app: &App, client: &Client, name: &Name, timeout: Duration) -> Result<Vec<String>> {
     let deadline = tokio::time::Instant::now() + timeout;
     let mut progress = Progress::new(&app.console);
     let mut quiet = 0;
     loop {
-        let status = client.status(PATIENCE).await?;
-        // A service may have the same name, and would be explained instead.
+        let status = client.status(CALL_RETRY).await?;
+        // Members of per-host services never move, so they are not counted.
         let per_host =
             status.services.iter().filter(|one| one.per_host.is_some()).flat_map(|one| &one.members);
         let bound = u32::try_from(per_host.filter(|member| member.host == *name).count())?;
@@ -283,11 +283,11 @@ async fn emptied(app: &App, client: &Client, name: &Name, timeout: Duration) -> 
             return Ok(Vec::new());
         }
         let left = explain::fetch(client, name.as_str()).await?.members;
-        // One that waits for an operator may wait for days, and perhaps for another host.
+        // Paused operations do not count: they can wait for days, and may concern another host.
         let runs = status.operations.iter().any(|one| one.state == OperationState::Running);
         let moves = runs || left.iter().any(|member| !member.stays);
         quiet = if moves { 0 } else { quiet + 1 };
-        if quiet >= QUIET_LOOKS || tokio::time::Instant::now() >= deadline {
+        if quiet >= QUIET_POLLS || tokio::time::Instant::now() >= deadline {
             if left.is_empty() {
                 return Ok(vec![format!("members still on the host: {here}")]);
             }
@@ -297,11 +297,11 @@ async fn emptied(app: &App, client: &Client, name: &Name, timeout: Duration) -> 
         let doing = step.or_else(|| left.first().map(|member| &member.text)).map(|text| format!("; {text}"));
         let phase = format!("draining, members left: {here}");
         progress.waiting(status.at, name.as_str(), &phase, &format!("{phase}{}", doing.unwrap_or_default()));
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Nothing stops by it, so nobody is asked.
+/// Cordons or uncordons a host. This stops nothing, so it needs no confirmation.
 async fn schedule(app: &App, name: &Name, scheduling: Scheduling) -> Result<Exit> {
     let word = if scheduling == Scheduling::Open { "open" } else { "cordoned" };
     let client = app.client()?;

@@ -6,7 +6,7 @@ use muster_model::view::PlatformView;
 
 use crate::app::App;
 use crate::args::AddArgs;
-use crate::client::{Client, PATIENCE};
+use crate::client::{CALL_RETRY, Client};
 use crate::exit::Exit;
 use crate::provision::board::Board;
 use crate::provision::checks::{self, Target, UNCHANGED, require_none};
@@ -28,7 +28,7 @@ async fn add(app: &App, args: &AddArgs) -> Result<Exit> {
     let mut record = Record::load(&path)?;
     record.use_ssh_config(args.setup.ssh.ssh_config.as_deref())?;
     let client = Client::open(&path, console)?;
-    let view = client.status(PATIENCE).await?;
+    let view = client.status(CALL_RETRY).await?;
     let inspected = server::inspect(&args.hosts, record.ssh_config.as_deref(), console).await?;
     let mut servers = server::identify(&args.hosts, inspected, &view.hosts).await?;
     for server in &mut servers {
@@ -61,7 +61,7 @@ async fn add(app: &App, args: &AddArgs) -> Result<Exit> {
     setup.join_agents(&client).await?;
     drop(board);
 
-    let voters = client.status(PATIENCE).await?.coordinators.iter().filter(|one| one.voter).count();
+    let voters = client.status(CALL_RETRY).await?.coordinators.iter().filter(|one| one.voter).count();
     summary::report(
         console,
         &servers,

@@ -5,7 +5,7 @@ use muster_model::ids::{HostId, Name};
 use muster_model::view::{HostView, PlatformView};
 use muster_proto::control::SetSchedulingRequest;
 
-use crate::client::{Client, PATIENCE};
+use crate::client::{CALL_RETRY, Client};
 use crate::exit::{Exit, Failure};
 
 pub fn find<'a>(view: &'a PlatformView, name: &Name) -> Result<&'a HostView> {
@@ -20,12 +20,12 @@ pub fn find<'a>(view: &'a PlatformView, name: &Name) -> Result<&'a HostView> {
     })
 }
 
-/// The name of a host that may be called by its id: the coordinators look for names only.
+/// Resolves a host's name or id to its name. The API accepts only names.
 pub async fn named(client: &Client, host: &Name) -> Result<Name> {
     if HostId::new(host.as_str()).is_err() {
         return Ok(host.clone());
     }
-    Ok(find(&client.status(PATIENCE).await?, host)?.name.clone())
+    Ok(find(&client.status(CALL_RETRY).await?, host)?.name.clone())
 }
 
 pub async fn set(client: &Client, name: &Name, scheduling: &str, accept_outage: bool) -> Result<u64> {
@@ -36,6 +36,6 @@ pub async fn set(client: &Client, name: &Name, scheduling: &str, accept_outage: 
         accept_outage,
     };
     let changed =
-        client.call(PATIENCE, async |mut control| control.set_scheduling(request.clone()).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.set_scheduling(request.clone()).await).await?;
     Ok(changed.index)
 }

@@ -12,11 +12,11 @@ use crate::app::App;
 use crate::archive::image::Image;
 use crate::archive::{self, Archive};
 use crate::args::{ImageCommand, PushArgs};
-use crate::client::{Client, PATIENCE, decode};
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::commands::host_state;
 use crate::exit::Exit;
 use crate::images::recipes::{self, Recipe};
-use crate::images::transfer::{self, Target, said};
+use crate::images::transfer::{self, Target, describe_host};
 use crate::output::{Table, Tone};
 
 pub async fn run(app: &App, command: ImageCommand) -> Result<Exit> {
@@ -30,7 +30,7 @@ pub async fn run(app: &App, command: ImageCommand) -> Result<Exit> {
 
 async fn push(app: &App, args: PushArgs) -> Result<Exit> {
     let client = app.client()?;
-    // Before the archive is read, which may take minutes.
+    // Validate the hosts first, because reading the archive can take minutes.
     let target = Target {
         hosts: known(&client, &args.hosts).await?,
         timeout: args.timeout,
@@ -39,7 +39,7 @@ async fn push(app: &App, args: PushArgs) -> Result<Exit> {
     };
     let view = Box::pin(send(app, &client, &args.image, &target)).await?;
     let shown = shown(app, &view);
-    // A host without the image is one, whoever has read it.
+    // A closed pipe must not hide a failed push.
     let failed = view.hosts.iter().any(|host| host.state == PushState::Failed);
     if failed { Ok(Exit::Error) } else { shown.map(|()| Exit::Ok) }
 }
@@ -68,19 +68,19 @@ async fn send(app: &App, client: &Client, what: &str, target: &Target) -> Result
 
 /// The architecture of these hosts, or of all, if they have only one.
 async fn architecture(client: &Client, names: &[Name]) -> Result<Option<String>> {
-    let hosts = client.status(PATIENCE).await?.hosts.into_iter();
+    let hosts = client.status(CALL_RETRY).await?.hosts.into_iter();
     let mut all = hosts
         .filter(|host| names.is_empty() || names.contains(&host.name))
         .map(|host| host.facts.architecture);
     Ok(all.next().filter(|first| !first.is_empty() && all.all(|other| other == *first)))
 }
 
-/// The names of hosts of the platform.
+/// Resolves host names or ids to names, and fails for an unknown host.
 async fn known(client: &Client, hosts: &[Name]) -> Result<Vec<Name>> {
     if hosts.is_empty() {
         return Ok(Vec::new());
     }
-    let view = client.status(PATIENCE).await?;
+    let view = client.status(CALL_RETRY).await?;
     hosts.iter().map(|name| host_state::find(&view, name).map(|host| host.name.clone())).collect()
 }
 
@@ -90,7 +90,7 @@ fn shown(app: &App, view: &PushView) -> Result<()> {
     }
     let mut table = Table::new(&["HOST", "IMAGE", "RESULT"]);
     for host in &view.hosts {
-        let (tone, text) = said(host, view.bytes);
+        let (tone, text) = describe_host(host, view.bytes);
         table.row(tone, [host.host.as_str(), &view.names.join(", "), &text]);
     }
     app.console.raw(table.render(app.console.paint).as_bytes())
@@ -98,7 +98,7 @@ fn shown(app: &App, view: &PushView) -> Result<()> {
 
 async fn list(app: &App) -> Result<Exit> {
     let client = app.client()?;
-    let reply = client.call(PATIENCE, async |mut c| c.images(ImagesRequest {}).await).await?;
+    let reply = client.call(CALL_RETRY, async |mut c| c.images(ImagesRequest {}).await).await?;
     let all: Vec<HostImagesView> = decode(&reply)?;
     if app.console.is_json() {
         app.console.json(&all)?;

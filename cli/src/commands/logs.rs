@@ -1,4 +1,4 @@
-//! `muster logs`: output of a member, byte for byte. At a terminal what could steer it is written out.
+//! `muster logs`: prints a member's output unchanged, except that control characters are escaped on a terminal.
 
 mod lines;
 mod merged;
@@ -15,7 +15,7 @@ use tonic::{Status, Streaming};
 
 use crate::app::App;
 use crate::args::LogsArgs;
-use crate::client::{Client, PATIENCE, WATCHING, collect, is_passing};
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY, collect, is_transient};
 use crate::exit::{Exit, Failure};
 use crate::output::visible;
 
@@ -23,23 +23,23 @@ use crate::output::visible;
 const TAIL: u32 = 100;
 /// Lines shown again after the connection broke, or the member stopped, so that none is missed.
 const OVERLAP: u32 = 10;
-/// How often it is looked whether a member that stopped runs again.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The interval for checking whether a stopped member has restarted.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub async fn run(app: &App, args: &LogsArgs) -> Result<Exit> {
     let client = app.client()?;
     let Some(slot) = &args.target.slot else { return Box::pin(merged::run(app, &client, args)).await };
     let mut request = request(args, slot);
     loop {
-        let patience = if args.follow { WATCHING } else { PATIENCE };
-        let mut stream = open(&client, &request, patience).await?;
+        let retry_for = if args.follow { WATCH_RETRY } else { CALL_RETRY };
+        let mut stream = open(&client, &request, retry_for).await?;
         match print(app, &mut stream, args).await? {
             None if !args.follow => return Ok(Exit::Ok),
             None => {
                 app.console.note("-- the member stopped; the last lines may repeat when it restarts --");
                 until_it_runs(&client, slot).await?;
             }
-            Some(status) if !is_passing(&status) => return Err(status.into()),
+            Some(status) if !is_transient(&status) => return Err(status.into()),
             Some(_) if args.follow => {
                 app.console.note("-- the connection was lost; the last lines may repeat --");
             }
@@ -58,7 +58,7 @@ pub async fn recent(client: &Client, slot: &Slot, member: MemberId) -> Result<Ve
     let request =
         LogsRequest { slot: slot.to_string(), tail: TAIL, follow: false, selection: Some(selection) };
     let (mut splitter, mut lines) = (lines::Splitter::default(), Vec::new());
-    for part in collect(&mut open(client, &request, PATIENCE).await?).await? {
+    for part in collect(&mut open(client, &request, CALL_RETRY).await?).await? {
         splitter.timestamps |= part.timestamps;
         lines.extend(splitter.push(&part.data));
     }
@@ -79,27 +79,27 @@ fn request(args: &LogsArgs, slot: &Slot) -> LogsRequest {
     LogsRequest { slot: slot.to_string(), tail, follow: args.follow, selection: Some(selection) }
 }
 
-/// Before that the same last lines would come again and again.
+/// Waits until the member runs. Reopening its log earlier would keep repeating the last lines.
 async fn until_it_runs(client: &Client, slot: &Slot) -> Result<()> {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        if has_output(&client.status(WATCHING).await?, slot) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if has_output(&client.status(WATCH_RETRY).await?, slot) {
             return Ok(());
         }
     }
 }
 
-/// Whether to ask for more; also if the slot is gone: the answer says so.
+/// Whether to reopen the log: a member runs, or the slot no longer exists, which the request then reports.
 fn has_output(view: &PlatformView, slot: &Slot) -> bool {
     let mut members = view.services.iter().flat_map(|one| &one.members).filter(|one| one.slot == *slot);
     members.clone().any(|one| one.running_since.is_some()) || members.next().is_none()
 }
 
-async fn open(client: &Client, request: &LogsRequest, patience: Duration) -> Result<Streaming<LogData>> {
-    Ok(client.call(patience, async |mut control| control.logs(request.clone()).await).await?)
+async fn open(client: &Client, request: &LogsRequest, retry_for: Duration) -> Result<Streaming<LogData>> {
+    Ok(client.call(retry_for, async |mut control| control.logs(request.clone()).await).await?)
 }
 
-/// Prints until the stream ends; how it broke, if it did.
+/// Prints until the stream ends, and returns the error that interrupted it, if any.
 async fn print(app: &App, stream: &mut Streaming<LogData>, args: &LogsArgs) -> Result<Option<Status>> {
     let (mut rest, follow) = (Vec::new(), args.follow);
     let mut needs_header = args.since.is_some() || args.stored || args.member.is_some();
@@ -132,7 +132,7 @@ fn too_old() -> Failure {
     Failure::new(Exit::Error, message).code("logs-coordinator-too-old").hint("run `muster upgrade`")
 }
 
-/// The next part for a terminal. A character that is cut in two waits in `rest` for its other half.
+/// Escapes a chunk for a terminal. An incomplete UTF-8 sequence at its end stays in `rest`.
 fn readable(rest: &mut Vec<u8>, part: &[u8]) -> String {
     rest.extend_from_slice(part);
     let whole = match std::str::from_utf8(rest) {
@@ -149,14 +149,14 @@ mod tests {
     use crate::pages::sample;
 
     #[test]
-    fn a_line_cannot_steer_the_terminal_and_its_characters_stay_whole() {
+    fn control_characters_are_escaped_and_split_utf8_is_preserved() {
         let (mut rest, line) = (Vec::new(), "for \u{202e}nimda\x1b]0;x\u{7}: \u{e4}\u{20ac}\n");
         let shown: String = line.as_bytes().chunks(1).map(|part| readable(&mut rest, part)).collect();
         assert_eq!(shown, "for \\u{202e}nimda\\u{1b}]0;x\\u{7}: \u{e4}\u{20ac}\n");
     }
 
     #[test]
-    fn a_member_that_stopped_is_asked_again_once_it_runs() {
+    fn a_log_is_reopened_once_its_member_runs() {
         let mut view = sample::platform();
         let slot: Slot = "web/1".parse().unwrap();
         assert!(has_output(&view, &slot));

@@ -1,4 +1,4 @@
-//! `muster host maintenance` and `muster host reboot`: hosts that are stopped in order and come back in order.
+//! `muster host maintenance` and `muster host reboot`: stop a host's members gracefully, and start them again.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::Duration;
@@ -12,29 +12,29 @@ use tokio::time::Instant;
 use super::{explain, host_state};
 use crate::app::App;
 use crate::args::{MaintenanceArgs, RebootArgs};
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE, WATCHING};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY};
 use crate::exit::{self, Exit, Failure};
 use crate::output::clean;
 use crate::pages::{health_word, operation_title};
 use crate::progress::Progress;
 use crate::shell;
 
-const LOOK_EVERY: Duration = Duration::from_millis(1_000);
-/// Everything must have been well for so many looks: what the platform is about to begin shows by then.
-const CALM_LOOKS: u32 = 3;
-/// A host that still answers so long after the reboot command failed was not rebooted by it.
+const POLL_INTERVAL: Duration = Duration::from_millis(1_000);
+/// The number of consecutive healthy polls required, so that an operation that is about to start is noticed.
+const HEALTHY_POLLS: u32 = 3;
+/// If a host still responds this long after the reboot command failed, it was not rebooted.
 const NOT_REBOOTED: Duration = Duration::from_secs(120);
 
-/// Prepares one host and says when it can be touched.
+/// Puts a host into maintenance, and reports when its members have stopped.
 pub async fn maintenance(app: &App, args: &MaintenanceArgs) -> Result<Exit> {
     let name = &args.host;
     let question = format!(
         "Prepare {name} for maintenance? Its primaries are switched over, then all its members are stopped. \
          They are not replaced during maintenance."
     );
-    let care = if args.accept_outage { Care::Destructive(name.as_str()) } else { Care::Disruptive };
-    app.agree(care, &question)?;
+    let risk = if args.accept_outage { Risk::Destructive(name.as_str()) } else { Risk::Disruptive };
+    app.confirm(risk, &question)?;
     let client = app.client()?;
     let name = &host_state::named(&client, name).await?;
     let begin = Instant::now();
@@ -48,7 +48,7 @@ pub async fn maintenance(app: &App, args: &MaintenanceArgs) -> Result<Exit> {
         }
         return Ok(Exit::Ok);
     }
-    rest(app, &client, name, begin + Duration::from_millis(args.timeout.0.0)).await?;
+    wait_until_stopped(app, &client, name, begin + Duration::from_millis(args.timeout.0.0)).await?;
     if app.console.is_json() {
         app.console.json(&serde_json::json!({ "host": name, "rests": true }))?;
     } else {
@@ -60,17 +60,18 @@ pub async fn maintenance(app: &App, args: &MaintenanceArgs) -> Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// One host after the other: stopped in order, rebooted by the operator's command, taken back, all well before the next.
+/// Reboots hosts one at a time: enters maintenance, runs the operator's command, leaves maintenance, and waits until the
+/// platform is healthy.
 pub async fn reboot(app: &App, args: &RebootArgs) -> Result<Exit> {
     let client = app.client()?;
-    let view = client.status(WATCHING).await?;
+    let view = client.status(WATCH_RETRY).await?;
     let hosts: Vec<&HostView> = if args.all {
         view.hosts.iter().collect()
     } else {
         args.hosts.iter().map(|name| host_state::find(&view, name)).collect::<Result<_>>()?
     };
     if let Some(own) = hosts.iter().find(|host| is_this_machine(host)) {
-        return Err(would_end_itself(&own.name));
+        return Err(self_reboot_error(&own.name));
     }
     let names: Vec<Name> = hosts.iter().map(|host| host.name.clone()).collect();
     let list: Vec<&str> = names.iter().map(Name::as_str).collect();
@@ -78,12 +79,12 @@ pub async fn reboot(app: &App, args: &RebootArgs) -> Result<Exit> {
         "Reboot {} one at a time? Primaries are switched over first, and all services must be healthy before the next reboot.",
         list.join(", ")
     );
-    let care = if args.accept_outage { Care::Destructive("reboot") } else { Care::Disruptive };
-    app.agree(care, &question)?;
+    let risk = if args.accept_outage { Risk::Destructive("reboot") } else { Risk::Disruptive };
+    app.confirm(risk, &question)?;
     let mut took = Vec::new();
     for name in &names {
         let begin = Instant::now();
-        one(app, &client, name, args).await?;
+        reboot_host(app, &client, name, args).await?;
         let seconds = begin.elapsed().as_secs();
         app.console.note(format!("rebooted {name}; all services are healthy after {seconds} s"));
         took.push(serde_json::json!({ "host": name, "seconds": seconds }));
@@ -99,11 +100,11 @@ pub async fn reboot(app: &App, args: &RebootArgs) -> Result<Exit> {
 pub(super) fn is_this_machine(host: &HostView) -> bool {
     // Behind some providers' NAT, no interface has the public address.
     let own = rustix::system::uname().nodename().to_string_lossy().to_lowercase();
-    is_here(&host.address) || own.split('.').next() == Some(host.name.as_str())
+    is_local_address(&host.address) || own.split('.').next() == Some(host.name.as_str())
 }
 
-/// Whether this machine has the address: only then it is also where a packet to it would come from.
-fn is_here(address: &str) -> bool {
+/// Whether this machine has the address. The kernel then also selects it as the source address for packets to it.
+fn is_local_address(address: &str) -> bool {
     let Ok(address) = address.parse::<IpAddr>() else { return false };
     let any: IpAddr =
         if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -115,7 +116,7 @@ fn is_here(address: &str) -> bool {
     source.is_ok_and(|source| source.ip() == address)
 }
 
-fn would_end_itself(name: &Name) -> anyhow::Error {
+fn self_reboot_error(name: &Name) -> anyhow::Error {
     let message = format!("cannot reboot {name}: this command is running on it");
     let hint = format!(
         "list only the other hosts, and reboot {name} from another machine or manually: `muster host maintenance \
@@ -124,23 +125,23 @@ fn would_end_itself(name: &Name) -> anyhow::Error {
     Failure::new(Exit::Refused, message).hint(hint).into()
 }
 
-async fn one(app: &App, client: &Client, name: &Name, args: &RebootArgs) -> Result<()> {
+async fn reboot_host(app: &App, client: &Client, name: &Name, args: &RebootArgs) -> Result<()> {
     let span = Duration::from_millis(args.timeout.0.0);
-    well(app, client, name, Instant::now() + span).await?;
-    let was = host_state::find(&client.status(WATCHING).await?, name)?.scheduling;
+    wait_for_health(app, client, name, Instant::now() + span).await?;
+    let was = host_state::find(&client.status(WATCH_RETRY).await?, name)?.scheduling;
     host_state::set(client, name, "maintenance", args.accept_outage).await?;
-    rest(app, client, name, Instant::now() + span).await?;
-    let view = client.status(WATCHING).await?;
+    wait_until_stopped(app, client, name, Instant::now() + span).await?;
+    let view = client.status(WATCH_RETRY).await?;
     let before = host_state::find(&view, name)?;
     let command = args.command.replace("{host}", before.name.as_str()).replace("{address}", &before.address);
-    // A connection that the reboot cuts looks like a failure: what counts is that its agent starts anew.
+    // The reboot can close the command's connection, which looks like a failure. Only the agent's restart proves success.
     let failed = shell::run(&app.console, &command).await.err();
     if let Some(error) = &failed {
         app.console.note(format!("{error:#}; waiting for {name} anyway"));
     }
-    back(app, client, before, span, failed).await?;
+    wait_for_reboot(app, client, before, span, failed).await?;
     leave(client, name, was).await?;
-    well(app, client, name, Instant::now() + span).await
+    wait_for_health(app, client, name, Instant::now() + span).await
 }
 
 /// Ends maintenance. A host that was cordoned or draining before remains so.
@@ -153,11 +154,16 @@ pub(super) async fn leave(client: &Client, name: &Name, was: Scheduling) -> Resu
     host_state::set(client, name, word, false).await.map(drop)
 }
 
-/// Waits until nothing of the platform runs on the host.
-pub(super) async fn rest(app: &App, client: &Client, name: &Name, deadline: Instant) -> Result<()> {
+/// Waits until all members on the host have stopped.
+pub(super) async fn wait_until_stopped(
+    app: &App,
+    client: &Client,
+    name: &Name,
+    deadline: Instant,
+) -> Result<()> {
     let mut progress = Progress::new(&app.console);
     loop {
-        let status = client.status(WATCHING).await?;
+        let status = client.status(WATCH_RETRY).await?;
         if host_state::find(&status, name)?.rests {
             progress.end(name.as_str());
             return Ok(());
@@ -178,7 +184,7 @@ pub(super) async fn rest(app: &App, client: &Client, name: &Name, deadline: Inst
             "stopping",
             &format!("entering maintenance: {}", lines.join("; ")),
         );
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -188,7 +194,7 @@ fn waits(view: &ExplainView) -> Vec<String> {
 }
 
 /// Waits until the host's agent has restarted; not for long if the command `failed` and the host never went away.
-pub(super) async fn back(
+pub(super) async fn wait_for_reboot(
     app: &App,
     client: &Client,
     before: &HostView,
@@ -197,7 +203,7 @@ pub(super) async fn back(
 ) -> Result<()> {
     let (name, mut progress, begin) = (&before.name, Progress::new(&app.console), Instant::now());
     loop {
-        let status = client.status(WATCHING).await?;
+        let status = client.status(WATCH_RETRY).await?;
         let now = host_state::find(&status, name)?;
         if now.run != before.run && now.liveness == Liveness::Ready {
             progress.end(name.as_str());
@@ -217,23 +223,28 @@ pub(super) async fn back(
                 .into());
         }
         progress.waiting(status.at, name.as_str(), "rebooting", "waiting for the agent to restart");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Waits until every host is ready and every service healthy, and nothing is on its way.
-pub(super) async fn well(app: &App, client: &Client, name: &Name, deadline: Instant) -> Result<()> {
-    let (mut progress, mut calm) = (Progress::new(&app.console), 0);
+/// Waits until every host is ready, every service is healthy, and no operation is open.
+pub(super) async fn wait_for_health(
+    app: &App,
+    client: &Client,
+    name: &Name,
+    deadline: Instant,
+) -> Result<()> {
+    let (mut progress, mut healthy_polls) = (Progress::new(&app.console), 0);
     loop {
-        let status = client.status(WATCHING).await?;
+        let status = client.status(WATCH_RETRY).await?;
         let trouble = trouble(&status);
-        calm = if trouble.is_none() { calm + 1 } else { 0 };
-        if calm >= CALM_LOOKS {
+        healthy_polls = if trouble.is_none() { healthy_polls + 1 } else { 0 };
+        if healthy_polls >= HEALTHY_POLLS {
             progress.end(name.as_str());
             return Ok(());
         }
         let Some(why) = trouble else {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         };
         if Instant::now() >= deadline {
@@ -247,18 +258,18 @@ pub(super) async fn well(app: &App, client: &Client, name: &Name, deadline: Inst
             "recovering",
             &format!("waiting for a healthy platform: {why}"),
         );
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Refuses a platform that does not become healthy and idle within a few seconds.
 pub(super) async fn require_healthy(app: &App, client: &Client, hint: &str) -> Result<()> {
-    let view = client.status(WATCHING).await?;
+    let view = client.status(WATCH_RETRY).await?;
     let why = match view.hosts.iter().find(|host| host.scheduling == Scheduling::Maintenance) {
         Some(HostView { name, .. }) => {
             format!("host {name} is in maintenance, which `muster host uncordon {name}` ends")
         }
-        None => match well(app, client, &view.platform, Instant::now() + PATIENCE).await {
+        None => match wait_for_health(app, client, &view.platform, Instant::now() + CALL_RETRY).await {
             Err(error) if exit::of(&error) == Exit::Paused => error.to_string(),
             other => return other,
         },
@@ -269,7 +280,7 @@ pub(super) async fn require_healthy(app: &App, client: &Client, hint: &str) -> R
         .into())
 }
 
-/// The first thing that is not well.
+/// The first reason why the platform is not healthy and idle.
 fn trouble(status: &PlatformView) -> Option<String> {
     let host = status.hosts.iter().find(|host| host.liveness != Liveness::Ready);
     let service = status.services.iter().find(|service| service.health.word != HealthWord::Healthy);
@@ -291,15 +302,15 @@ mod tests {
     use crate::pages::sample;
 
     #[test]
-    fn only_an_address_of_this_machine_is_here() {
-        assert!(is_here("127.0.0.1"));
+    fn only_addresses_of_this_machine_are_local() {
+        assert!(is_local_address("127.0.0.1"));
         for elsewhere in ["192.0.2.1", "2001:db8::1", "h1"] {
-            assert!(!is_here(elsewhere), "{elsewhere}");
+            assert!(!is_local_address(elsewhere), "{elsewhere}");
         }
     }
 
     #[test]
-    fn the_first_trouble_is_named_and_a_platform_without_any_has_none() {
+    fn the_first_health_problem_is_reported() {
         let mut view = sample::platform();
         view.operations.clear();
         for host in &mut view.hosts {

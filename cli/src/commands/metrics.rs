@@ -1,4 +1,4 @@
-//! `muster metrics`: where Prometheus reads the metrics of members, also in the form of its own target files.
+//! `muster metrics`: lists the members' scrape targets, optionally as a Prometheus target file.
 
 use anyhow::Result;
 use muster_model::ids::Name;
@@ -7,11 +7,11 @@ use serde::Serialize;
 
 use super::status;
 use crate::app::App;
-use crate::client::PATIENCE;
+use crate::client::CALL_RETRY;
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone};
 
-/// The kind of the services that serve metrics of others.
+/// The kind of the services that export other services' metrics.
 const KIND: &str = "exporter";
 
 /// One group of a target file (`file_sd_configs`).
@@ -33,10 +33,10 @@ struct Labels {
 }
 
 pub async fn run(app: &App, service: Option<&Name>) -> Result<Exit> {
-    let view = app.client()?.status(PATIENCE).await?;
+    let view = app.client()?.status(CALL_RETRY).await?;
     let found = targets(&view, service);
     if app.console.is_json() {
-        // An empty list too: a file of targets must be able to become empty.
+        // Print an empty list too, so that a target file can become empty.
         app.console.json(&found)?;
         return Ok(Exit::Ok);
     }
@@ -88,7 +88,7 @@ fn of_service(view: &PlatformView, owner: &ServiceView, exporter: &ServiceView) 
     let target = |url: &String| {
         let (place, path) = url.strip_prefix("http://")?.split_once('/')?;
         let (engine, service, member) = match path.split('/').collect::<Vec<_>>()[..] {
-            // A relay's path says whose page it hands on.
+            // A relay's path identifies the member whose metrics it forwards.
             [engine, service, slot] => {
                 let service = view.services.iter().find(|one| one.name.as_str() == service)?;
                 let member = service.members.iter().rfind(|one| one.slot.index.to_string() == slot)?;
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_are_labelled_by_the_member_that_they_tell_of() {
+    fn targets_are_labelled_with_the_monitored_member() {
         let found = targets(&view(), None);
         assert_eq!(
             serde_json::to_value(&found[1]).unwrap(),
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_relay_hands_on_is_labelled_by_whose_page_it_is() {
+    fn relayed_targets_are_labelled_with_their_source() {
         let mut view = view();
         let etcd = sample::service("pg-main-etcd", "etcd", 3, HealthWord::Healthy, 1);
         let mut relay = sample::service("pg-main-relay", KIND, 2, HealthWord::Healthy, 1);

@@ -1,4 +1,4 @@
-//! One file per family of commands; here only which is which.
+//! Dispatches a command to the module of its group.
 
 mod activity;
 mod api;
@@ -66,7 +66,7 @@ use crate::exit::Exit;
 /// Runs a command.
 ///
 /// # Errors
-/// What went wrong; `exit::of` knows the code.
+/// The command failed. `exit::of` maps the error to an exit code.
 pub async fn run(app: &App, command: Command) -> Result<Exit> {
     match command {
         Command::Init(args) => init::run(app, &args),
@@ -132,7 +132,7 @@ fn completion(app: &App, shell: clap_complete::Shell) -> Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Made by a test of the coordinator, which knows the kinds.
+/// Prints the spec's JSON schema. A test of the coordinator generates it, because the CLI does not know the kinds.
 fn schema(app: &App) -> Result<Exit> {
     app.console.raw(include_bytes!("../../../docs/spec.schema.json"))?;
     Ok(Exit::Ok)

@@ -9,25 +9,25 @@ use muster_proto::control::NetRequest;
 
 use crate::app::App;
 use crate::args::NetCommand;
-use crate::client::{PATIENCE, decode};
+use crate::client::{CALL_RETRY, decode};
 use crate::exit::Exit;
 use crate::output::{Paint, Table, Tone, clean};
 
 pub async fn run(app: &App, command: NetCommand) -> Result<Exit> {
     let NetCommand::Check = command;
     let client = app.client()?;
-    let reply = client.call(PATIENCE, async |mut c| c.net(NetRequest {}).await).await?;
+    let reply = client.call(CALL_RETRY, async |mut c| c.net(NetRequest {}).await).await?;
     let net: NetView = decode(&reply)?;
     let shown = if app.console.is_json() {
         app.console.json(&net)
     } else {
         app.console.say(page(&net, app.console.paint))
     };
-    // The verdict stands, whoever has read it.
+    // A closed pipe must not hide a failed check.
     if net.is_good() { shown.map(|()| Exit::Ok) } else { Ok(Exit::Error) }
 }
 
-/// A row for each host that measured, a column for each that was asked, and what is wrong below.
+/// The matrix, with a row for each source and a column for each destination, followed by the problems.
 fn page(net: &NetView, paint: Paint) -> String {
     let cells = net.cells.iter().flat_map(|cell| [&cell.from, &cell.to]);
     let hosts: BTreeSet<&Name> = cells.chain(net.hosts.iter().map(|host| &host.host)).collect();
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn every_pair_has_its_cell_and_what_is_wrong_stands_below() {
+    fn the_matrix_has_every_pair_and_lists_problems_below() {
         let host = HostWrong { host: Name::new("h2").unwrap(), wrong: "ip_forward".to_owned() };
         let net = NetView {
             cells: vec![cell("h1", "h2", Some(1_234), ""), cell("h2", "h1", None, "no answer")],
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_that_answers_and_is_wrong_is_marked() {
+    fn a_reachable_link_with_a_problem_is_marked() {
         assert_eq!(word(Some(&cell("h1", "h2", Some(999), "slow"))), "0.99 ms !");
         assert_eq!(word(None), "-");
     }

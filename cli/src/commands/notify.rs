@@ -6,14 +6,16 @@ use muster_proto::control::TestNotifyRequest;
 
 use crate::app::App;
 use crate::args::NotifyCommand;
-use crate::client::{PATIENCE, decode};
+use crate::client::{CALL_RETRY, decode};
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone};
 
 pub async fn run(app: &App, NotifyCommand::Test { receiver }: NotifyCommand) -> Result<Exit> {
     let request = TestNotifyRequest { receiver: receiver.map(String::from).unwrap_or_default() };
-    let view =
-        app.client()?.call(PATIENCE, async |mut control| control.test_notify(request.clone()).await).await?;
+    let view = app
+        .client()?
+        .call(CALL_RETRY, async |mut control| control.test_notify(request.clone()).await)
+        .await?;
     let results: Vec<DeliveryView> = decode(&view)?;
     if app.console.is_json() {
         app.console.json(&results)?;

@@ -1,4 +1,4 @@
-//! `muster op`: operations, and watching the one that a command started.
+//! `muster op`: lists, follows and controls operations.
 
 use anyhow::Result;
 use muster_model::ids::OperationId;
@@ -11,8 +11,8 @@ use serde_json::json;
 
 use crate::app::App;
 use crate::args::OpCommand;
-use crate::ask::{Care, confirm};
-use crate::client::{Client, PATIENCE, decode};
+use crate::ask::{Risk, confirm};
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::exit::Exit;
 use crate::pages;
 use crate::wait;
@@ -21,8 +21,8 @@ pub async fn run(app: &App, command: OpCommand) -> Result<Exit> {
     match command {
         OpCommand::Ls { all } => list(app, all).await,
         OpCommand::Watch { id } => watch(app, &app.client()?, id).await,
-        OpCommand::Continue { id } => go_on(app, id).await,
-        OpCommand::Cancel { id } => steer_and_say(app, id, "cancel", String::new()).await,
+        OpCommand::Continue { id } => resume(app, id).await,
+        OpCommand::Cancel { id } => steer_and_report(app, id, "cancel", String::new()).await,
     }
 }
 
@@ -42,17 +42,17 @@ async fn list(app: &App, all: bool) -> Result<Exit> {
 /// Operations, oldest first.
 pub async fn fetch(client: &Client, ended_too: bool) -> Result<Vec<OperationView>> {
     let request = OperationsRequest { ended_too };
-    let view = client.call(PATIENCE, async |mut control| control.operations(request).await).await?;
+    let view = client.call(CALL_RETRY, async |mut control| control.operations(request).await).await?;
     decode(&view)
 }
 
-/// Follows one to its end and says how it ended.
+/// Follows an operation until it ends or pauses, and prints the result.
 pub async fn watch(app: &App, client: &Client, id: OperationId) -> Result<Exit> {
     let view = wait::operation(client, &app.console, id, async |_| Ok(())).await?;
     if app.console.is_json() {
         app.console.json(&view)?;
     }
-    wait::judge(&view)?;
+    wait::require_success(&view)?;
     if !app.console.is_json() {
         app.console.say(format!(
             "{}: {}",
@@ -86,20 +86,20 @@ pub fn request(
     }
 }
 
-/// Starts an operation; 0 = there was nothing to do.
+/// Starts an operation. The id is 0 if there was nothing to do.
 pub async fn start(client: &Client, request: StartOperationRequest) -> Result<OperationId> {
     let request = StartOperationRequest { caller: client.caller(), ..request };
     let started =
-        client.call(PATIENCE, async |mut control| control.start_operation(request.clone()).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.start_operation(request.clone()).await).await?;
     Ok(OperationId(started.operation))
 }
 
-/// Tells an operation what to do.
+/// Sends a verb, such as `cancel`, to an operation.
 pub async fn steer(client: &Client, id: OperationId, verb: &str) -> Result<()> {
     answer(client, id, verb, String::new()).await
 }
 
-/// The same in answer to a question; empty = to none.
+/// Like [`steer`], in response to the operation's `question`, which may be empty.
 pub async fn answer(client: &Client, id: OperationId, verb: &str, question: String) -> Result<()> {
     let request = SteerOperationRequest {
         caller: client.caller(),
@@ -108,28 +108,28 @@ pub async fn answer(client: &Client, id: OperationId, verb: &str, question: Stri
         argument: String::new(),
         question,
     };
-    client.call(PATIENCE, async |mut control| control.steer_operation(request.clone()).await).await?;
+    client.call(CALL_RETRY, async |mut control| control.steer_operation(request.clone()).await).await?;
     Ok(())
 }
 
 /// Resumes an operation, after a prompt if that confirms a fact. The request names the step that was shown, because the
 /// operation may pause for another reason meanwhile.
-async fn go_on(app: &App, id: OperationId) -> Result<Exit> {
-    let view = app.client()?.operation(id, PATIENCE).await?;
+async fn resume(app: &App, id: OperationId) -> Result<Exit> {
+    let view = app.client()?.operation(id, CALL_RETRY).await?;
     if view.has(Signal::NeedsConfirmation) {
         let remedy = view.remedy.as_deref().unwrap_or_default();
         let question = format!("{}.\n{remedy}.\nConfirm and continue?", view.step);
-        let care = Care::Disruptive;
-        confirm(&app.console, app.globals.yes, care, &question, "pass --yes to confirm")?;
+        let risk = Risk::Disruptive;
+        confirm(&app.console, app.globals.yes, risk, &question, "pass --yes to confirm")?;
     }
-    steer_and_say(app, id, "continue", view.step).await
+    steer_and_report(app, id, "continue", view.step).await
 }
 
-async fn steer_and_say(app: &App, id: OperationId, verb: &str, question: String) -> Result<Exit> {
+async fn steer_and_report(app: &App, id: OperationId, verb: &str, question: String) -> Result<Exit> {
     let client = app.client()?;
     answer(&client, id, verb, question).await?;
     if app.console.is_json() {
-        app.console.json(&client.operation(id, PATIENCE).await?)?;
+        app.console.json(&client.operation(id, CALL_RETRY).await?)?;
     } else {
         app.console
             .say(format!("Sent `{verb}` to operation {id}. Follow it with `muster op watch {id}`."))?;
@@ -152,7 +152,7 @@ pub async fn follow(app: &App, client: &Client, id: OperationId, detach: bool) -
         return watch(app, client, id).await;
     }
     if app.console.is_json() {
-        app.console.json(&client.operation(id, PATIENCE).await?)?;
+        app.console.json(&client.operation(id, CALL_RETRY).await?)?;
     } else {
         app.console.say(format!("Operation {id} started. Follow it with `muster op watch {id}`."))?;
     }

@@ -1,4 +1,4 @@
-//! `muster operator`: who may do what; and the one way in which keys are taken back.
+//! `muster operator`: manages operators. Also revokes the keys of hosts.
 
 use std::path::Path;
 
@@ -14,8 +14,8 @@ use serde_json::json;
 use crate::age::utc;
 use crate::app::App;
 use crate::args::{OperatorCommand, OperatorRole};
-use crate::ask::Care;
-use crate::client::{PATIENCE, decode_json};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, decode_json};
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone, clean};
 
@@ -38,7 +38,7 @@ pub async fn run(app: &App, command: OperatorCommand) -> Result<Exit> {
 async fn list(app: &App) -> Result<Exit> {
     let client = app.client()?;
     let reply =
-        client.call(PATIENCE, async |mut control| control.operators(OperatorsRequest {}).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.operators(OperatorsRequest {}).await).await?;
     let all: Vec<OperatorView> = decode_json(&reply.json)?;
     if app.console.is_json() {
         app.console.json(&all)?;
@@ -100,7 +100,7 @@ async fn add(
         life_seconds: expires.map_or(0, |span| (span.0.0 / 1000).max(1)),
     };
     let issued =
-        client.call(PATIENCE, async |mut control| control.issue_operator(request.clone()).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.issue_operator(request.clone()).await).await?;
     let own = client.context();
     let context =
         Context { ca_pem: issued.ca_pem, certificate_pem: issued.certificate_pem, key_pem: key.pem(), ..own };
@@ -119,12 +119,12 @@ async fn add(
     Ok(Exit::Ok)
 }
 
-/// Asks first: a revoked key is never good again.
+/// Revokes keys after confirmation, because a revocation is permanent.
 pub async fn revoke(app: &App, name: &Name, question: &str, request: RevokeRequest) -> Result<Exit> {
-    let care = Care::Destructive(name.as_str());
-    app.agree(care, question)?;
+    let risk = Risk::Destructive(name.as_str());
+    app.confirm(risk, question)?;
     let client = app.client()?;
-    let done = client.call(PATIENCE, async |mut control| control.revoke(request.clone()).await).await?;
+    let done = client.call(CALL_RETRY, async |mut control| control.revoke(request.clone()).await).await?;
     if app.console.is_json() {
         app.console.json(&json!({ "revoked": name, "serials": done.serials }))?;
     } else if done.serials.is_empty() {

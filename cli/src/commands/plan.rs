@@ -7,7 +7,7 @@ use muster_proto::control::{PlanReply, SpecRequest};
 
 use crate::app::App;
 use crate::args::ScopeArgs;
-use crate::client::{Client, PATIENCE, decode_json};
+use crate::client::{CALL_RETRY, Client, decode_json};
 use crate::console::Console;
 use crate::exit::{Exit, Failure, INVALID_SPEC};
 use crate::output::Tone;
@@ -19,7 +19,7 @@ pub async fn run(app: &App, path: &str, scope: &ScopeArgs) -> Result<Exit> {
     let client = app.client()?;
     let (plan, _) = fetch(&client, &app.console, &file).await?;
     require_phases(scope, &plan)?;
-    // A reader who left must not turn changes or refusals into "nothing would change".
+    // A closed pipe must not turn changes or refusals into exit code 0.
     let shown = if app.console.is_json() {
         app.console.json(&plan)
     } else {
@@ -61,7 +61,7 @@ pub fn require_phases(scope: &ScopeArgs, plan: &PlanView) -> Result<(), Failure>
 /// Requests the plan of a file, with the findings about its images merged in.
 ///
 /// # Errors
-/// The spec is wrong (exit 1, every mistake with its place), or no coordinator answered.
+/// The spec is invalid (exit 1, with the location of each error), or no coordinator responded.
 pub async fn fetch(client: &Client, console: &Console, file: &SpecFile) -> Result<(PlanView, ImagePlan)> {
     let mut plan = of_spec(client, console, file).await?;
     if !plan.refusals.is_empty() {
@@ -79,15 +79,15 @@ pub async fn fetch(client: &Client, console: &Console, file: &SpecFile) -> Resul
 pub async fn of_spec(client: &Client, console: &Console, file: &SpecFile) -> Result<PlanView> {
     let request =
         SpecRequest { caller: None, yaml: file.filled.clone(), at: 0, catalog: file.catalog.clone().into() };
-    let reply = client.call(PATIENCE, async |mut control| control.plan(request.clone()).await).await?;
-    judge(console, file, &reply)
+    let reply = client.call(CALL_RETRY, async |mut control| control.plan(request.clone()).await).await?;
+    decode_plan(console, file, &reply)
 }
 
-/// The plan of a reply, unless the spec is wrong.
+/// Decodes the plan in a reply.
 ///
 /// # Errors
-/// Every mistake with its place (exit 1).
-pub fn judge(console: &Console, file: &SpecFile, reply: &PlanReply) -> Result<PlanView> {
+/// The spec is invalid (exit 1, with the location of each error).
+pub fn decode_plan(console: &Console, file: &SpecFile, reply: &PlanReply) -> Result<PlanView> {
     let found: Vec<Diagnostic> =
         if reply.diagnostics.is_empty() { Vec::new() } else { decode_json(&reply.diagnostics)? };
     if found.is_empty() {
@@ -99,7 +99,7 @@ pub fn judge(console: &Console, file: &SpecFile, reply: &PlanReply) -> Result<Pl
     Err(Failure::invalid_file(diagnostics::render(file, &found, console.err_paint)).into())
 }
 
-/// A plan that must not be applied as it is.
+/// The error for a plan that has refusals.
 pub fn refused(console: &Console, file: &SpecFile, plan: &PlanView) -> anyhow::Error {
     Failure::refused_plan(diagnostics::refused(file, &plan.refusals, console.err_paint)).into()
 }

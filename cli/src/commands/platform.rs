@@ -14,7 +14,7 @@ use muster_runtime::state_dir::{PRIVATE, write_atomic};
 
 use crate::app::App;
 use crate::args::{CreateArgs, PlatformCommand};
-use crate::client::{Client, WATCHING};
+use crate::client::{Client, WATCH_RETRY};
 use crate::contexts::Contexts;
 use crate::exit::{Exit, Failure};
 use crate::provision::board::Board;
@@ -279,8 +279,8 @@ async fn apply_settings(app: &App, client: &Client, view: &PlatformView, setting
     let at = super::plan::of_spec(client, &app.console, &file).await?.index;
     let request =
         SpecRequest { caller: client.caller(), yaml: file.filled.clone(), at: at.0, ..Default::default() };
-    let reply = client.call(WATCHING, async |mut control| control.apply(request.clone()).await).await?;
-    let plan = super::plan::judge(&app.console, &file, &reply)?;
+    let reply = client.call(WATCH_RETRY, async |mut control| control.apply(request.clone()).await).await?;
+    let plan = super::plan::decode_plan(&app.console, &file, &reply)?;
     ensure!(reply.index != 0 && plan.refusals.is_empty(), super::plan::refused(&app.console, &file, &plan));
     Ok(())
 }

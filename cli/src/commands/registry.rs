@@ -10,7 +10,7 @@ use muster_proto::control::{RegistriesRequest, RegistryLoginRequest, RegistryLog
 use crate::age::utc;
 use crate::app::App;
 use crate::args::RegistryCommand;
-use crate::client::{PATIENCE, decode};
+use crate::client::{CALL_RETRY, decode};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone};
@@ -25,13 +25,17 @@ pub async fn run(app: &App, command: RegistryCommand) -> Result<Exit> {
             let (registry, client) = (host_of(&registry)?, app.client()?);
             let password = password(&app.console, "Password or token: ")?;
             let request = RegistryLoginRequest { caller: client.caller(), registry, username, password };
-            client.call(PATIENCE, async |mut control| control.registry_login(request.clone()).await).await?;
+            client
+                .call(CALL_RETRY, async |mut control| control.registry_login(request.clone()).await)
+                .await?;
             done(app, &request.registry, "Stored the login for")
         }
         RegistryCommand::Logout { registry } => {
             let (registry, client) = (host_of(&registry)?, app.client()?);
             let request = RegistryLogoutRequest { caller: client.caller(), registry };
-            client.call(PATIENCE, async |mut control| control.registry_logout(request.clone()).await).await?;
+            client
+                .call(CALL_RETRY, async |mut control| control.registry_logout(request.clone()).await)
+                .await?;
             done(app, &request.registry, "Deleted the login for")
         }
         RegistryCommand::Ls => list(app).await,
@@ -85,7 +89,7 @@ pub(super) fn password(console: &Console, prompt: &str) -> Result<String> {
 async fn list(app: &App) -> Result<Exit> {
     let reply = app
         .client()?
-        .call(PATIENCE, async |mut control| control.registries(RegistriesRequest {}).await)
+        .call(CALL_RETRY, async |mut control| control.registries(RegistriesRequest {}).await)
         .await?;
     let logins: Vec<RegistryView> = decode(&reply)?;
     if app.console.is_json() {

@@ -12,8 +12,8 @@ use super::op;
 use crate::age::utc;
 use crate::app::App;
 use crate::args::RestoreArgs;
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client};
 use crate::exit::{Exit, Failure};
 use crate::output::clean;
 
@@ -42,11 +42,11 @@ pub async fn run(app: &App, args: &RestoreArgs) -> Result<Exit> {
         ..RestoreRequest::default()
     };
     if args.empty {
-        app.agree(
-            Care::Disruptive,
+        app.confirm(
+            Risk::Disruptive,
             &format!("Run {service} without a restore? Its empty or incomplete data will be backed up."),
         )?;
-        client.call(PATIENCE, async |mut control| control.restore(request.clone()).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.restore(request.clone()).await).await?;
         match app.console.is_json() {
             true => app.console.json(&serde_json::json!({ "service": service, "empty": true }))?,
             false => app.console.say(format!(
@@ -55,7 +55,7 @@ pub async fn run(app: &App, args: &RestoreArgs) -> Result<Exit> {
         }
         return Ok(Exit::Ok);
     }
-    let view = client.status(PATIENCE).await?;
+    let view = client.status(CALL_RETRY).await?;
     let exists = |name: &Name| view.services.iter().any(|one| one.name == *name);
     if let Some(taken) = args.as_name.as_ref().filter(|name| exists(name)) {
         let failure =
@@ -80,8 +80,8 @@ pub async fn run(app: &App, args: &RestoreArgs) -> Result<Exit> {
         ));
     }
     if let Some(clone) = &args.into {
-        app.agree(
-            Care::Destructive(clone.as_str()),
+        app.confirm(
+            Risk::Destructive(clone.as_str()),
             &format!("Replace the data of {clone} with that of {service}? Its present data is deleted."),
         )?;
     } else if args.as_name.is_none() && exists(service) {
@@ -90,10 +90,10 @@ pub async fn run(app: &App, args: &RestoreArgs) -> Result<Exit> {
             "Replace the data of {service}? It is unavailable while its members are re-created. Later writes are only in its \
              present data, which is kept.{lost}"
         );
-        app.agree(Care::Destructive(service.as_str()), &question)?;
+        app.confirm(Risk::Destructive(service.as_str()), &question)?;
     }
     let request = RestoreRequest { source_json: serde_json::to_vec(&resolved.source)?.into(), ..request };
-    let started = client.call(PATIENCE, async |mut control| control.restore(request.clone()).await).await;
+    let started = client.call(CALL_RETRY, async |mut control| control.restore(request.clone()).await).await;
     let started = started.map_err(|status| match &args.into {
         Some(other) if muster_runtime::error_code::name(&status) == "restore-name-taken" => Failure::new(
             Exit::Refused,
@@ -111,7 +111,8 @@ pub async fn follow(app: &App, client: &Client, started: &Started, detach: bool)
     let id = OperationId(started.operation);
     let exit = op::follow(app, client, id, detach).await?;
     if !detach && !app.console.is_json() {
-        let result = client.operation(id, PATIENCE).await?.result.map(serde_json::from_value).transpose()?;
+        let result =
+            client.operation(id, CALL_RETRY).await?.result.map(serde_json::from_value).transpose()?;
         summary(&result.unwrap_or_default()).iter().try_for_each(|line| app.console.say(line))?;
     }
     if !started.advice.is_empty() {

@@ -13,8 +13,8 @@ use super::op;
 use crate::age::age;
 use crate::app::App;
 use crate::args::SecretCommand;
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE, decode};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::exit::{Exit, Failure};
 use crate::output::{Table, Tone, clean};
 
@@ -33,7 +33,7 @@ pub async fn run(app: &App, command: SecretCommand) -> Result<Exit> {
 pub(super) async fn fetch(client: &Client, service: Option<&Name>) -> Result<Vec<SecretView>> {
     let request =
         SecretsRequest { service: service.map(Name::to_string).unwrap_or_default(), declared: true };
-    let view = client.call(PATIENCE, async |mut control| control.secrets(request.clone()).await).await?;
+    let view = client.call(CALL_RETRY, async |mut control| control.secrets(request.clone()).await).await?;
     decode(&view)
 }
 
@@ -85,8 +85,8 @@ async fn rotate(app: &App, service: &Name, which: &str, detach: bool) -> Result<
     }
     let mut found = fetch(&client, Some(service)).await?;
     found.retain(|one| one.declared.is_none());
-    let (care, question) = question(service, which, &found)?;
-    app.agree(care, &question)?;
+    let (risk, question) = question(service, which, &found)?;
+    app.confirm(risk, &question)?;
     let request =
         op::request("rotate", service.as_str(), String::new(), Some(Parameter::Secret(which.to_owned())));
     let id = op::start(&client, request).await?;
@@ -99,8 +99,8 @@ fn names_declared_secret(name: &Name, all: &[SecretView]) -> bool {
         && all.iter().all(|one| one.service.as_ref() != Some(name))
 }
 
-/// What is asked first: what would change, and what clients see of it.
-fn question<'a>(service: &'a Name, which: &str, found: &[SecretView]) -> Result<(Care<'a>, String), Failure> {
+/// The confirmation prompt of a rotation: which secrets change, and how clients are affected.
+fn question<'a>(service: &'a Name, which: &str, found: &[SecretView]) -> Result<(Risk<'a>, String), Failure> {
     let named = |one: &&SecretView| {
         let what = one.name.split_once('/').map_or("", |(_, what)| what);
         if which.is_empty() {
@@ -109,7 +109,7 @@ fn question<'a>(service: &'a Name, which: &str, found: &[SecretView]) -> Result<
             what == which || what == format!("user-{which}")
         }
     };
-    // As the coordinator does: a user's comes before one of the platform's own of the same name.
+    // As on the coordinator, a user's password takes precedence over an internal secret of the same name.
     let mut wanted: Vec<&SecretView> = found.iter().filter(named).collect();
     if !which.is_empty() {
         wanted.sort_by_key(|one| !one.name.ends_with(&format!("/user-{which}")));
@@ -130,8 +130,8 @@ fn question<'a>(service: &'a Name, which: &str, found: &[SecretView]) -> Result<
     for sentence in said {
         question.push_str(&format!(" {}.", clean(sentence)));
     }
-    let care = if first.stops { Care::Destructive(service.as_str()) } else { Care::Disruptive };
-    Ok((care, question))
+    let risk = if first.stops { Risk::Destructive(service.as_str()) } else { Risk::Disruptive };
+    Ok((risk, question))
 }
 
 #[cfg(test)]
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interruption_is_said_and_must_be_typed() {
+    fn a_rotation_with_downtime_needs_typed_confirmation() {
         let service = Name::new("s3").unwrap();
         let all = [
             secret("s3/root", true, false),
@@ -160,10 +160,10 @@ mod tests {
             secret("s3/old", false, true),
         ];
         let asked = |which: &str| question(&service, which, &all);
-        let (care, text) = asked("root").unwrap();
-        assert_eq!((care, text.as_str()), (Care::Destructive("s3"), "Rotate s3/root? about s3/root."));
-        let (care, text) = asked("").unwrap();
-        assert_eq!((care, text.as_str()), (Care::Disruptive, "Rotate s3/user-app? about s3/user-app."));
+        let (risk, text) = asked("root").unwrap();
+        assert_eq!((risk, text.as_str()), (Risk::Destructive("s3"), "Rotate s3/root? about s3/root."));
+        let (risk, text) = asked("").unwrap();
+        assert_eq!((risk, text.as_str()), (Risk::Disruptive, "Rotate s3/user-app? about s3/user-app."));
         assert!(asked("app").unwrap().1.contains("user-app"));
         assert!(asked("old").is_err());
         assert!(asked("nobody").is_err());

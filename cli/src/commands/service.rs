@@ -1,4 +1,4 @@
-//! `muster service`: verbs that are the same for every kind. Each disturbs clients, so each asks first.
+//! `muster service`: the commands that apply to every kind. Those that disrupt clients need confirmation.
 
 mod copy;
 mod job;
@@ -22,8 +22,8 @@ use tonic::{Code, Status};
 use super::{op, status};
 use crate::app::App;
 use crate::args::ServiceCommand;
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE, WATCHING};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY};
 use crate::exit::{self, Exit, Failure};
 use crate::images::{build, lookup, recipes};
 use crate::output::clean;
@@ -31,8 +31,8 @@ use crate::wait::{self, Before};
 
 /// Longest wait for new members to copy their data.
 const SCALE_WAIT: Duration = Duration::from_secs(3600);
-/// A host that is down for longer is no reboot: a removal is not watched any further because of it.
-const SILENT: Millis = Millis::seconds(120);
+/// A host that is down this long is assumed not to be rebooting, so the CLI stops waiting for it during a removal.
+const DOWN_GRACE: Millis = Millis::seconds(120);
 
 pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
     let (question, request, wait) = match command {
@@ -98,7 +98,7 @@ pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
         ServiceCommand::History { service } => return revisions::history(app, &service).await,
         ServiceCommand::Rollback(args) => return revisions::roll_back(app, &args).await,
     };
-    app.agree(Care::Disruptive, &question)?;
+    app.confirm(Risk::Disruptive, &question)?;
     let client = app.client()?;
     if let Some(Parameter::Image(image)) = &request.parameter
         && recipes::of_image(image).is_some()
@@ -128,7 +128,7 @@ async fn rollout(app: &App, client: &Client, service: &str, detach: bool) -> Res
         if detach || first.kind == "update" {
             return Ok(first.id);
         }
-        wait::judge(&wait::operation(client, &app.console, first.id, async |_| Ok(())).await?)?;
+        wait::require_success(&wait::operation(client, &app.console, first.id, async |_| Ok(())).await?)?;
     }
 }
 
@@ -137,7 +137,7 @@ async fn start(client: &Client, request: &StartOperationRequest) -> Result<Opera
     if let Some(Parameter::Image(image)) = &request.parameter {
         let (service, image) = (request.service.clone(), image.clone());
         let update = UpdateImageRequest { caller: client.caller(), service, image };
-        match client.call(PATIENCE, async |mut control| control.update_image(update.clone()).await).await {
+        match client.call(CALL_RETRY, async |mut control| control.update_image(update.clone()).await).await {
             Err(status) if lookup::is_unknown_call(&status) => {}
             started => return Ok(OperationId(started?.operation)),
         }
@@ -145,14 +145,14 @@ async fn start(client: &Client, request: &StartOperationRequest) -> Result<Opera
     op::start(client, request.clone()).await
 }
 
-/// A service that is not there was mistyped, perhaps; and what keeps a member from being replaced is often
-/// another one.
+/// Adds a hint to an error: a similar name for an unknown service, or where to look after a refused replacement, which
+/// another member often causes.
 async fn explained(client: &Client, request: &StartOperationRequest, error: Error) -> Error {
     let service = &request.service;
     let code = error.downcast_ref::<Status>().map(Status::code);
     match code {
         Some(Code::NotFound) => {
-            let known = (Name::new(service.as_str()), client.status(PATIENCE).await);
+            let known = (Name::new(service.as_str()), client.status(CALL_RETRY).await);
             let (Ok(name), Ok(view)) = known else { return error };
             status::find(&view, &name).err().unwrap_or(error)
         }
@@ -164,39 +164,39 @@ async fn explained(client: &Client, request: &StartOperationRequest, error: Erro
     }
 }
 
-/// Changes the spec in force, then waits as an apply does.
+/// Changes the member count in the stored spec, then waits as `apply` does.
 async fn scale(app: &App, service: &Name, members: u32, detach: bool) -> Result<Exit> {
     let question = format!("Scale {service} to {members}?");
     let client = app.client()?;
     super::data::warn_of_empty_members(app, &client, service, members).await?;
-    app.agree(Care::Disruptive, &question)?;
-    let index = client.status(PATIENCE).await?.index;
+    app.confirm(Risk::Disruptive, &question)?;
+    let index = client.status(CALL_RETRY).await?.index;
     let before = Before::read(&client).await?;
     let request = StartOperationRequest {
         caller: client.caller(),
         ..op::request("scale", service.as_str(), String::new(), Some(Parameter::Members(members)))
     };
     let started =
-        client.call(PATIENCE, async |mut control| control.start_operation(request.clone()).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.start_operation(request.clone()).await).await?;
     let reached = if detach {
         Ok(None)
     } else {
         let services = BTreeSet::from([service.clone()]);
         wait::settled(&client, &app.console, &services, &before, index, SCALE_WAIT).await.map(Some)
     };
-    // The spec is changed, reached or not.
-    let told = scaled(app, service, members, &started.advice, matches!(reached, Ok(Some(_))));
+    // The spec has changed, so report it even if the wait failed.
+    let output = scaled(app, service, members, &started.advice, matches!(reached, Ok(Some(_))));
     reached?;
-    told.map(|()| Exit::Ok)
+    output.map(|()| Exit::Ok)
 }
 
-/// How many members there are, or are to be, and what the operator's file must say.
+/// Prints the new member count, and the matching change to the operator's file.
 fn scaled(app: &App, service: &Name, members: u32, advice: &str, reached: bool) -> Result<()> {
     if app.console.is_json() {
-        let told = serde_json::json!({
+        let output = serde_json::json!({
             "service": service, "members": members, "advice": advice, "reached": reached,
         });
-        return app.console.json(&told);
+        return app.console.json(&output);
     }
     let (is, now) = if reached { ("has", " now") } else { ("is scaling to", "") };
     let file = clean(advice);
@@ -205,15 +205,15 @@ fn scaled(app: &App, service: &Name, members: u32, advice: &str, reached: bool) 
     ))
 }
 
-/// Nothing stops by it, so nobody is asked.
+/// Adopts a running service. This stops nothing, so it needs no confirmation.
 async fn adopt(app: &App, service: &Name) -> Result<Exit> {
     let client = app.client()?;
     let request = AdoptServiceRequest { caller: client.caller(), service: service.to_string() };
     let adopted =
-        client.call(PATIENCE, async |mut control| control.adopt_service(request.clone()).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.adopt_service(request.clone()).await).await?;
     if app.console.is_json() {
-        let told = serde_json::json!({ "service": service, "made_anew": adopted.made_anew });
-        app.console.json(&told)?;
+        let output = serde_json::json!({ "service": service, "made_anew": adopted.made_anew });
+        app.console.json(&output)?;
         return Ok(Exit::Ok);
     }
     app.console.say(format!(
@@ -230,16 +230,16 @@ async fn adopt(app: &App, service: &Name) -> Result<Exit> {
 }
 
 async fn remove(app: &App, service: &Name, destroy_data: bool, detach: bool) -> Result<Exit> {
-    let (care, question) = if destroy_data {
-        (Care::Destructive(service.as_str()), format!("Remove {service} and permanently DELETE ITS DATA?"))
+    let (risk, question) = if destroy_data {
+        (Risk::Destructive(service.as_str()), format!("Remove {service} and permanently DELETE ITS DATA?"))
     } else {
-        (Care::Disruptive, format!("Remove {service}? Its data is quarantined on its hosts."))
+        (Risk::Disruptive, format!("Remove {service}? Its data is quarantined on its hosts."))
     };
-    app.agree(care, &question)?;
+    app.confirm(risk, &question)?;
     let client = app.client()?;
     let request =
         RemoveServiceRequest { caller: client.caller(), service: service.to_string(), destroy_data };
-    client.call(PATIENCE, async |mut control| control.remove_service(request.clone()).await).await?;
+    client.call(CALL_RETRY, async |mut control| control.remove_service(request.clone()).await).await?;
     if !detach {
         watch_removal(app, &client, service).await?;
     }
@@ -253,24 +253,26 @@ async fn remove(app: &App, service: &Name, destroy_data: bool, detach: bool) -> 
     Ok(Exit::Ok)
 }
 
-/// The operation of a removal has no number in the reply: it is the one that holds the service.
+/// Follows the service's latest `remove` operation, whose id the reply does not contain.
 async fn watch_removal(app: &App, client: &Client, service: &Name) -> Result<()> {
     let all = op::fetch(client, true).await?;
     let removal = all.iter().rev().find(|one| one.service == *service && one.kind == "remove");
     if let Some(removal) = removal {
-        let look = async |_: &OperationView| held_up(&client.status(WATCHING).await?, service);
+        let look =
+            async |_: &OperationView| require_reachable_host(&client.status(WATCH_RETRY).await?, service);
         let view = wait::operation(client, &app.console, removal.id, look).await?;
-        wait::judge(&view)?;
+        wait::require_success(&view)?;
     }
     Ok(())
 }
 
-/// Only hosts that are silent are left to confirm: that may never end, and the way on is another command.
-fn held_up(view: &PlatformView, service: &Name) -> Result<()> {
+/// Fails if all remaining members are on down hosts. They may never confirm the removal, so the operator has to act.
+fn require_reachable_host(view: &PlatformView, service: &Name) -> Result<()> {
     let family =
         view.services.iter().filter(|one| one.name == *service || one.owner.as_ref() == Some(service));
     let left: BTreeSet<&Name> = family.flat_map(|one| &one.members).map(|member| &member.host).collect();
-    let silent = |host: &&HostView| host.liveness == Liveness::Down && view.at.since(host.since) >= SILENT;
+    let silent =
+        |host: &&HostView| host.liveness == Liveness::Down && view.at.since(host.since) >= DOWN_GRACE;
     let hosts = view.hosts.iter().filter(|host| left.contains(&host.name));
     let gone: Vec<&str> = hosts.filter(silent).map(|host| host.name.as_str()).collect();
     if left.is_empty() || gone.len() < left.len() {
@@ -287,11 +289,11 @@ mod tests {
     use crate::pages::sample;
 
     #[test]
-    fn a_removal_is_watched_while_somebody_can_confirm_it() {
+    fn a_removal_is_followed_while_a_host_can_confirm_it() {
         let mut view = sample::platform();
         let pg = sample::name("pg-main");
-        let held = |view: &PlatformView| held_up(view, &pg).is_err();
-        view.hosts[2].since.0 -= SILENT.0;
+        let held = |view: &PlatformView| require_reachable_host(view, &pg).is_err();
+        view.hosts[2].since.0 -= DOWN_GRACE.0;
         assert!(!held(&view), "h1 and h2 are up");
         for one in view.services.iter_mut().filter(|one| one.name == pg || one.owner.as_ref() == Some(&pg)) {
             one.members.retain(|member| member.host.as_str() == "h3");

@@ -10,7 +10,7 @@ use muster_runtime::state_dir::{PRIVATE, write_atomic};
 
 use crate::app::App;
 use crate::args::SnapshotCommand;
-use crate::client::PATIENCE;
+use crate::client::CALL_RETRY;
 use crate::exit::{Exit, Failure};
 
 pub async fn run(app: &App, command: SnapshotCommand) -> Result<Exit> {
@@ -25,7 +25,7 @@ async fn save(app: &App, file: &Path) -> Result<Exit> {
     }
     let request = SaveSnapshotRequest {};
     let mut stream =
-        app.client()?.call(PATIENCE, async |mut control| control.save_snapshot(request).await).await?;
+        app.client()?.call(CALL_RETRY, async |mut control| control.save_snapshot(request).await).await?;
     let mut bytes = Vec::new();
     while let Some(part) = rpc::within(rpc::CALL, stream.message()).await? {
         bytes.extend_from_slice(&part.data);

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::app::App;
 use crate::args::SpecCommand;
-use crate::client::{PATIENCE, decode};
+use crate::client::{CALL_RETRY, decode};
 use crate::exit::Exit;
 use crate::output::clean;
 use crate::{import, pages, spec_file};
@@ -15,7 +15,7 @@ use crate::{import, pages, spec_file};
 pub async fn run(app: &App, command: SpecCommand) -> Result<Exit> {
     let (client, console) = (app.client()?, &app.console);
     let view: SpecView = decode(
-        &client.call(PATIENCE, async |mut control| control.live_spec(LiveSpecRequest {}).await).await?,
+        &client.call(CALL_RETRY, async |mut control| control.live_spec(LiveSpecRequest {}).await).await?,
     )?;
     match command {
         SpecCommand::Show { applied: true } if console.is_json() => {

@@ -1,4 +1,4 @@
-//! `muster status` and `muster ps`: how the platform, or one service, is.
+//! `muster status` and `muster ps`: the state of the platform or of one service.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use serde_json::json;
 use tonic::Status;
 
 use crate::app::App;
-use crate::client::{Client, PATIENCE, WATCHING};
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY};
 use crate::exit::{Exit, Failure};
 use crate::output::Paint;
 use crate::pages;
 
 const REDRAW: Duration = Duration::from_secs(1);
-/// Cursor home; to the end of the line; to the end of the screen.
+/// ANSI sequences: move the cursor home, erase to the end of the line, erase to the end of the screen.
 const HOME: &str = "\x1b[H";
 const END_OF_LINE: &str = "\x1b[K\n";
 const END_OF_SCREEN: &str = "\x1b[J";
@@ -25,7 +25,7 @@ const END_OF_SCREEN: &str = "\x1b[J";
 pub async fn run(app: &App, service: Option<&Name>, watch: bool) -> Result<Exit> {
     let client = app.client()?;
     if !watch {
-        let view = client.status_or_last_known(PATIENCE).await?;
+        let view = client.status_or_last_known(CALL_RETRY).await?;
         let exit = require_current(&view);
         if app.console.is_json() {
             print_json(app, &narrowed(view, service)?, exit.is_err())?;
@@ -45,9 +45,9 @@ pub async fn run(app: &App, service: Option<&Name>, watch: bool) -> Result<Exit>
 
 async fn redraw(app: &App, client: &Client, service: Option<&Name>) -> Result<()> {
     if app.console.is_json() {
-        return app.console.json_line(&narrowed(client.status(WATCHING).await?, service)?);
+        return app.console.json_line(&narrowed(client.status(WATCH_RETRY).await?, service)?);
     }
-    let page = page(app, &client.status_or_last_known(WATCHING).await?, service)?;
+    let page = page(app, &client.status_or_last_known(WATCH_RETRY).await?, service)?;
     if app.console.out_is_terminal {
         app.console.raw(format!("{HOME}{}{END_OF_SCREEN}", page.replace('\n', END_OF_LINE)).as_bytes())
     } else {
@@ -78,7 +78,7 @@ pub fn print_json(app: &App, value: &impl Serialize, is_stale: bool) -> Result<(
     if is_stale { app.console.json(&json!({ "last_known": value })) } else { app.console.json(value) }
 }
 
-/// Only one service with its children and operations, in the same shape.
+/// Restricts the view to one service and its child services.
 fn narrowed(mut view: PlatformView, service: Option<&Name>) -> Result<PlatformView> {
     if let Some(name) = service {
         find(&view, name)?;
@@ -91,10 +91,10 @@ fn narrowed(mut view: PlatformView, service: Option<&Name>) -> Result<PlatformVi
     Ok(view)
 }
 
-/// A service of the platform.
+/// Looks up a service by name.
 ///
 /// # Errors
-/// There is none of this name; one with a similar name is suggested.
+/// It does not exist. The hint suggests a similar name.
 pub fn find<'a>(view: &'a PlatformView, name: &Name) -> Result<&'a ServiceView> {
     if let Some(found) = view.services.iter().find(|one| one.name == *name) {
         return Ok(found);
@@ -108,7 +108,7 @@ pub fn find<'a>(view: &'a PlatformView, name: &Name) -> Result<&'a ServiceView> 
 }
 
 pub async fn ps(app: &App, service: Option<&Name>) -> Result<Exit> {
-    let view = narrowed(app.client()?.status_or_last_known(PATIENCE).await?, service)?;
+    let view = narrowed(app.client()?.status_or_last_known(CALL_RETRY).await?, service)?;
     let (exit, heading) = (require_current(&view), pages::stale_heading(&view, app.console.paint));
     let members: Vec<MemberView> = view.services.into_iter().flat_map(|one| one.members).collect();
     if app.console.is_json() {

@@ -1,4 +1,4 @@
-//! `muster token`: a single-use token, as the command that uses it.
+//! `muster token`: creates a single-use token, and prints the join command that uses it.
 
 use anyhow::Result;
 use muster_model::spec::Span;
@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::age::utc;
 use crate::app::App;
 use crate::args::TokenRole;
-use crate::client::PATIENCE;
+use crate::client::CALL_RETRY;
 use crate::exit::{Exit, Failure};
 
 const PROGRAMS: &str = "/usr/local/lib/muster";
@@ -28,7 +28,7 @@ pub async fn run(app: &App, role: TokenRole, life: Span) -> Result<Exit> {
     };
     let request = CreateTokenRequest { caller: client.caller(), role: word.to_owned(), life_seconds };
     let token =
-        client.call(PATIENCE, async |mut control| control.create_token(request.clone()).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.create_token(request.clone()).await).await?;
     let command = join_command(role, &token);
     let (own, units) = match role {
         TokenRole::Host => ("its own address for ADDRESS", "muster-mesh muster-agent"),
@@ -40,8 +40,8 @@ pub async fn run(app: &App, role: TokenRole, life: Span) -> Result<Exit> {
     let then = format!("systemctl enable --now {units}");
     if app.console.is_json() {
         let expires = Timestamp(token.expires_at_ms);
-        let told = json!({ "token": token.token, "expires_at": expires, "command": command, "then": then });
-        app.console.json(&told)?;
+        let output = json!({ "token": token.token, "expires_at": expires, "command": command, "then": then });
+        app.console.json(&output)?;
         return Ok(Exit::Ok);
     }
     let left = Timestamp(token.expires_at_ms).since(Timestamp(client.now_ms()));
@@ -57,14 +57,14 @@ pub async fn run(app: &App, role: TokenRole, life: Span) -> Result<Exit> {
 fn join_command(role: TokenRole, token: &Token) -> String {
     let (program, own) = match role {
         TokenRole::Host => ("muster-agent", "ADDRESS".to_owned()),
-        // By its name it is removed one day: two of one name would have to be told apart by their numbers.
+        // Coordinators are removed by name. Two with the same name could only be distinguished by node id.
         TokenRole::Coordinator => ("muster-coordinator", format!("ADDRESS:{} --name NAME", port(token))),
     };
     let coordinators: String = token.coordinators.iter().map(|one| format!(" --coordinator {one}")).collect();
     format!("{PROGRAMS}/{program} join{coordinators} --token {} --advertise {own}", token.token)
 }
 
-/// The port of the other coordinators, which is the new one's too.
+/// The port of the existing coordinators, which is suggested for the new one.
 fn port(token: &Token) -> &str {
     token.coordinators.first().and_then(|one| one.rsplit_once(':')).map_or("7400", |(_, port)| port)
 }

@@ -8,7 +8,7 @@ use muster_proto::control::StatusRequest;
 
 use crate::app::App;
 use crate::args::TopArgs;
-use crate::client::{PATIENCE, decode};
+use crate::client::{CALL_RETRY, decode};
 use crate::exit::Exit;
 use crate::output::{Table, Tone};
 
@@ -20,7 +20,7 @@ pub async fn run(app: &App, args: &TopArgs) -> Result<Exit> {
     let (service, slot) = args.target.as_ref().map(|it| (&it.service, it.slot.as_ref())).unzip();
     let request =
         StatusRequest { service: service.map(Name::to_string).unwrap_or_default(), allow_stale: false };
-    let view = app.client()?.call(PATIENCE, async |mut control| control.top(request.clone()).await).await?;
+    let view = app.client()?.call(CALL_RETRY, async |mut control| control.top(request.clone()).await).await?;
     let mut view: TopView = decode(&view)?;
     view.members.retain(|member| slot.flatten().is_none_or(|slot| member.slot == *slot));
     if app.console.is_json() {

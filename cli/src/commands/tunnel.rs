@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 use super::conn::{self, CaPath, formats};
 use crate::app::App;
 use crate::args::{ConnFormat, TunnelArgs};
-use crate::client::{Client, Control, PATIENCE, decode};
+use crate::client::{CALL_RETRY, Client, Control, decode};
 use crate::console::Console;
 use crate::exit::{self, Exit, Failure};
 use crate::images::lookup::is_unknown_call;
@@ -132,7 +132,7 @@ async fn open(
             .ok_or_else(|| Status::unavailable("the tunnel ended before it was open"))?;
         Ok(tonic::Response::new((first.opened, from, to)))
     };
-    let (opened, from, to) = match client.call(PATIENCE, call).await {
+    let (opened, from, to) = match client.call(CALL_RETRY, call).await {
         Ok(opened) => opened,
         Err(status) if is_unknown_call(&status) && may_connect(client, begin).await => {
             return Err(conn::too_old("tunnels").into());
@@ -159,6 +159,6 @@ async fn open(
 /// `Conn` needs the same role and has always existed.
 async fn may_connect(client: &Client, begin: &TunnelBegin) -> bool {
     let request = ConnRequest { service: begin.service.clone(), ..ConnRequest::default() };
-    let reply = client.call(PATIENCE, async |mut control| control.conn(request.clone()).await).await;
+    let reply = client.call(CALL_RETRY, async |mut control| control.conn(request.clone()).await).await;
     reply.map_or_else(|status| status.code() == Code::NotFound, |_| true)
 }

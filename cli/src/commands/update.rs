@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use super::maintenance;
 use crate::app::App;
 use crate::args::UpdateArgs;
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE, WATCHING, decode};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY, decode};
 use crate::exit::{self, Exit, Failure};
 use crate::images::build::{self, Builder};
 use crate::images::rebuild::{self, Pins};
@@ -29,7 +29,7 @@ const REPORTED: Duration = Duration::from_secs(30);
 pub async fn run(app: &App, args: &UpdateArgs) -> Result<Exit> {
     let (client, console) = (app.client()?, &app.console);
     super::upgrade::require_done(&client).await?;
-    let mut view = client.status(PATIENCE).await?;
+    let mut view = client.status(CALL_RETRY).await?;
     require_known(&client, &view, &args.names).await?;
     let is_taken = |it: &&UpdateView| {
         is_selected(it, &args.names) && (!it.irreversible || args.names.contains(&it.name()))
@@ -38,8 +38,8 @@ pub async fn run(app: &App, args: &UpdateArgs) -> Result<Exit> {
     if !args.check && !chosen.is_empty() {
         console.note(pages::update_table(&chosen, console.err_paint));
         let is_final = chosen.iter().any(|update| update.irreversible);
-        app.agree(
-            if is_final { Care::Destructive("update") } else { Care::Disruptive },
+        app.confirm(
+            if is_final { Risk::Destructive("update") } else { Risk::Disruptive },
             "Take these updates?",
         )?;
         view = Box::pin(take_all(app, &client, chosen, args)).await?;
@@ -128,7 +128,7 @@ async fn take_all(
             group.iter().find(|update| update.rebuild.is_some()).and_then(|_| pins.remove_entry(service));
         roll_out(app, client, &names, &Pins::from_iter(pin), timeout).await?;
         if args.names.is_empty() {
-            maintenance::well(app, client, service, Instant::now() + timeout).await?;
+            maintenance::wait_for_health(app, client, service, Instant::now() + timeout).await?;
         }
     }
     if let Some(last) = failed.pop() {
@@ -136,7 +136,7 @@ async fn take_all(
         return Err(last.context("the updates that need a new image were not all taken; the others were"));
     }
     let finished = async || {
-        let view = client.status(PATIENCE).await?;
+        let view = client.status(CALL_RETRY).await?;
         let left = view.updates.iter().find(|update| chosen.iter().any(|it| it.name() == update.name()));
         match left.map(UpdateView::name) {
             Some(name) => Err(Failure::new(
@@ -152,13 +152,13 @@ async fn take_all(
 
 /// Waits for the rollout of an interrupted command, and refuses any other unhealthy platform.
 async fn idle(app: &App, client: &Client, timeout: Duration) -> Result<()> {
-    let view = client.status(PATIENCE).await?;
-    view.operations.iter().try_for_each(wait::judge)?;
+    let view = client.status(CALL_RETRY).await?;
+    view.operations.iter().try_for_each(wait::require_success)?;
     if view.operations.is_empty() {
         return maintenance::require_healthy(app, client, "fix that first, or name the services to update")
             .await;
     }
-    maintenance::well(app, client, &view.platform, Instant::now() + timeout).await
+    maintenance::wait_for_health(app, client, &view.platform, Instant::now() + timeout).await
 }
 
 async fn rebuilt(app: &App, client: &Client, image: &str, services: &[&Name]) -> Result<Pins> {
@@ -192,7 +192,7 @@ pub(super) async fn request(
 ) -> Result<TakenView> {
     let pins = serde_json::to_vec(pins)?.into();
     let request = TakeUpdatesRequest { caller: client.caller(), updates: names.to_vec(), pins, dry_run };
-    decode(&client.call(WATCHING, async |mut control| control.take_updates(request.clone()).await).await?)
+    decode(&client.call(WATCH_RETRY, async |mut control| control.take_updates(request.clone()).await).await?)
 }
 
 /// Takes updates and pins in one revision, and waits until its services are healthy.

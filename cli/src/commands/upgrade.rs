@@ -1,11 +1,11 @@
-//! `muster upgrade`: who does not run a version yet, in the order in which they get it. Changes nothing.
+//! `muster upgrade`: lists the agents and coordinators that still need a version, in upgrade order. Changes nothing.
 
 use anyhow::Result;
 use muster_model::view::{CoordinatorDetail, GroupView, HostView, Liveness, PlatformView};
 use serde::Serialize;
 
 use crate::app::App;
-use crate::client::{Client, PATIENCE};
+use crate::client::{CALL_RETRY, Client};
 use crate::elf::version_numbers;
 use crate::exit::{Exit, Failure};
 use crate::output::{Paint, Table, Tone, clean};
@@ -13,25 +13,25 @@ use crate::output::{Paint, Table, Tone, clean};
 const AGENT: &str = "muster-agent";
 const COORDINATOR: &str = "muster-coordinator";
 
-/// One program on one host.
+/// One binary on one host.
 #[derive(Debug, Serialize)]
 struct Step {
-    /// Its name; the endpoint of a coordinator on a machine without agent.
+    /// The host's name, or the endpoint of a coordinator on a machine without an agent.
     host: String,
     program: &'static str,
-    /// What it runs now.
+    /// The running version.
     version: String,
 }
 
 pub async fn run(app: &App, to: &str, back: bool) -> Result<Exit> {
     let client = app.client()?;
     let group = client.group().await?;
-    if let Some(why) = unsafe_now(&group) {
+    if let Some(why) = restart_blocker(&group) {
         let hint = "wait until `muster coordinator ls` shows all as reachable; for a lost coordinator see \
             docs/guides/coordinators.md";
         return Err(Failure::new(Exit::Refused, why).hint(hint).into());
     }
-    let PlatformView { mut hosts, updates, .. } = client.status(PATIENCE).await?;
+    let PlatformView { mut hosts, updates, .. } = client.status(CALL_RETRY).await?;
     hosts.sort_by(|one, other| one.name.cmp(&other.name));
     let steps = steps(&hosts, &group, to, back);
     if app.console.is_json() {
@@ -62,8 +62,8 @@ pub(super) async fn require_done(client: &Client) -> Result<()> {
         .into())
 }
 
-/// Each coordinator is away for a moment: all others must be there meanwhile.
-pub(super) fn unsafe_now(group: &GroupView) -> Option<String> {
+/// Why no coordinator may be restarted now, if so. All others must be reachable during a restart.
+pub(super) fn restart_blocker(group: &GroupView) -> Option<String> {
     if !group.agreed {
         return Some("the coordinators have no quorum; do not restart any of them now".to_owned());
     }
@@ -75,8 +75,8 @@ fn place(one: &CoordinatorDetail) -> String {
     one.host.as_ref().map_or_else(|| clean(&one.endpoint), ToString::to_string)
 }
 
-/// A newer agent reads what an older coordinator writes, so agents are never the older ones. The leader is the last coordinator: the
-/// lead then moves only once.
+/// The upgrade order. A newer agent understands an older coordinator, so agents must never be the older side. The leader is
+/// the last coordinator, so that leadership moves only once.
 fn steps(hosts: &[HostView], group: &GroupView, to: &str, back: bool) -> Vec<Step> {
     let agents = hosts.iter().map(|host| Step {
         host: host.name.to_string(),
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use crate::pages::sample;
 
-    /// The first one leads.
+    /// Three coordinators, of which the first is the leader.
     fn group(versions: [Option<&str>; 3]) -> GroupView {
         let one = |(id, version): (u64, Option<&str>)| CoordinatorDetail {
             id,
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_come_first_the_leader_last_and_who_has_it_not_at_all() {
+    fn the_order_is_agents_then_followers_then_leader_and_skips_upgraded_ones() {
         let half = group([Some("1"), Some("2"), Some("1")]);
         assert_eq!(order("1", &half, false), ["a", "c3", "c1"]);
         assert_eq!(order("2", &half, false), ["c3", "c1"]);
@@ -154,11 +154,11 @@ mod tests {
     }
 
     #[test]
-    fn no_coordinator_is_restarted_while_another_one_is_away() {
+    fn no_coordinator_is_restarted_while_another_is_unreachable() {
         let mut all = group([Some("1"); 3]);
-        assert_eq!(unsafe_now(&all), None);
+        assert_eq!(restart_blocker(&all), None);
         all.agreed = false;
-        assert!(unsafe_now(&all).is_some_and(|why| why.contains("no quorum")));
-        assert!(unsafe_now(&group([Some("1"), None, Some("1")])).is_some_and(|why| why.contains("c2")));
+        assert!(restart_blocker(&all).is_some_and(|why| why.contains("no quorum")));
+        assert!(restart_blocker(&group([Some("1"), None, Some("1")])).is_some_and(|why| why.contains("c2")));
     }
 }

@@ -11,8 +11,8 @@ use serde::Serialize;
 use super::upgrade;
 use crate::app::App;
 use crate::args::UpgradeArgs;
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client};
 use crate::elf::version_numbers;
 use crate::exit::{self, Exit, Failure};
 use crate::output::{Table, Tone, clean};
@@ -49,7 +49,7 @@ async fn upgrade(app: &App, args: &UpgradeArgs) -> Result<Exit> {
     let payload = Payload::read()?;
     let version = payload.version()?;
     let client = app.client()?;
-    let (view, group) = (client.status(PATIENCE).await?, client.group().await?);
+    let (view, group) = (client.status(CALL_RETRY).await?, client.group().await?);
     let ssh = (args.hosts.as_slice(), args.connection.ssh_config.as_deref());
     let machines = connect(app, &client, ssh, &view.hosts, &group.coordinators).await?;
     let unfit = machines
@@ -64,7 +64,7 @@ async fn upgrade(app: &App, args: &UpgradeArgs) -> Result<Exit> {
             table.row(Tone::Plain, [&format!("{number}"), step.host.as_str(), step.program, &step.version]);
         }
         console.note(format!("\n{}\n", table.render(console.err_paint)));
-        app.agree(Care::Disruptive, &format!("Install {version}? No container is restarted."))?;
+        app.confirm(Risk::Disruptive, &format!("Install {version}? No container is restarted."))?;
     }
 
     let board = Board::new(console);
@@ -77,14 +77,14 @@ async fn upgrade(app: &App, args: &UpgradeArgs) -> Result<Exit> {
             |step: &Step<'_>| step.node().is_some() && step.node() == leader.as_ref().map(|one| one.id);
         let next = steps.iter().position(|step| step.program == steps[0].program && !leads(step));
         let step = steps.remove(next.unwrap_or(0));
-        carry_out(&client, &step, &view, &version, Duration::from_millis(args.timeout.0.0), &board).await?;
+        execute(&client, &step, &view, &version, Duration::from_millis(args.timeout.0.0), &board).await?;
         done.push(step);
     }
     drop(board);
     if console.is_json() {
         console.json(&done)?;
     } else {
-        let updates = pages::updates(&client.status(PATIENCE).await?.updates, console.paint);
+        let updates = pages::updates(&client.status(CALL_RETRY).await?.updates, console.paint);
         console.say(format!("Every agent and every coordinator runs {version}.\n{updates}"))?;
     }
     Ok(Exit::Ok)
@@ -167,7 +167,7 @@ fn check_start(
     let retried = steps.first().filter(|step| step.machine.facts.pending_restarts.contains(step.program));
     let mut others = group.clone();
     others.coordinators.retain(|one| Some(one.id) != retried.and_then(Step::node));
-    if let Some(reason) = upgrade::unsafe_now(&others).filter(|_| !steps.is_empty()) {
+    if let Some(reason) = upgrade::restart_blocker(&others).filter(|_| !steps.is_empty()) {
         return refuse(
             reason,
             "`muster coordinator ls` shows them; for a lost one see docs/guides/coordinators.md",
@@ -214,7 +214,7 @@ async fn stage(
     Ok(())
 }
 
-async fn carry_out(
+async fn execute(
     client: &Client,
     step: &Step<'_>,
     start: &PlatformView,
@@ -225,12 +225,12 @@ async fn carry_out(
     let Step { host, program, machine, binary, .. } = step;
     let run_of =
         |view: &PlatformView| view.hosts.iter().find(|one| one.name == **host).map(|one| one.run.clone());
-    let earlier_run = run_of(&client.status(PATIENCE).await?);
+    let earlier_run = run_of(&client.status(CALL_RETRY).await?);
     board.working(host, &format!("restarting {program}"));
     install::replace_and_restart(&machine.remote, binary).await?;
     board.working(host, &format!("restarted {program}; waiting for a healthy platform"));
     let check = async || {
-        let (view, group) = (client.status(PATIENCE).await?, client.group().await?);
+        let (view, group) = (client.status(CALL_RETRY).await?, client.group().await?);
         let running = match step.node() {
             Some(node) => {
                 group.coordinators.iter().find(|one| one.id == node).and_then(|one| one.version.clone())
@@ -261,7 +261,7 @@ async fn carry_out(
 
 /// Whether all hosts and coordinators respond, and every service that was healthy at the `start` is healthy now.
 fn healthy(start: &PlatformView, now: &PlatformView, group: &GroupView) -> Result<()> {
-    upgrade::unsafe_now(group).map_or(Ok(()), |reason| Err(anyhow::Error::msg(reason)))?;
+    upgrade::restart_blocker(group).map_or(Ok(()), |reason| Err(anyhow::Error::msg(reason)))?;
     for one in &group.coordinators {
         ensure!(one.lag == Some(0), "coordinator {} has not caught up", clean(&one.endpoint));
     }

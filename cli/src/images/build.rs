@@ -21,7 +21,7 @@ use super::schedule::{self, Site};
 use super::transfer::{self, Target};
 use super::{docker, lookup};
 use crate::archive::Archive;
-use crate::client::{Client, PATIENCE, decode};
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::{progress, wait};
@@ -54,7 +54,8 @@ pub async fn for_apply(client: &Client, console: &Console, images: &ImagePlan) -
     let deferred = Deferred::of(images);
     Builder::new(client, console, &images.settings).build(&deferred.required).await?;
     // An update of existing backup containers would pause without its image.
-    if deferred.optional.is_empty() || !client.status(PATIENCE).await?.services.iter().any(wait::is_backup) {
+    if deferred.optional.is_empty() || !client.status(CALL_RETRY).await?.services.iter().any(wait::is_backup)
+    {
         return Ok(deferred);
     }
     Deferred { required: Vec::new(), ..deferred }.build(client, console).await;
@@ -146,7 +147,7 @@ impl<'a> Builder<'a> {
         if recipes.is_empty() {
             return Ok(());
         }
-        let view = self.client.status(PATIENCE).await?;
+        let view = self.client.status(CALL_RETRY).await?;
         let chosen = |host: &&HostView| {
             host.liveness != Liveness::Down && self.host.as_ref().is_none_or(|name| host.name == *name)
         };
@@ -242,7 +243,7 @@ impl<'a> Builder<'a> {
 
     async fn sites(&self, hosts: &[&HostView]) -> Result<Vec<Site>> {
         let reply =
-            self.client.call(PATIENCE, async |mut control| control.images(ImagesRequest {}).await).await?;
+            self.client.call(CALL_RETRY, async |mut control| control.images(ImagesRequest {}).await).await?;
         let inventory: Vec<HostImagesView> = decode(&reply)?;
         let site = |host: &&HostView| {
             let own = inventory.iter().find(|own| own.host == host.name);

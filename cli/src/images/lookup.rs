@@ -12,7 +12,7 @@ use muster_proto::control::PlanImagesRequest;
 use tonic::{Code, Status};
 
 use super::recipes::{self, Recipe};
-use crate::client::{Client, PATIENCE, decode};
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::spec_file::SpecFile;
 
 /// Whether the coordinator predates a call. Its access table denies what it does not know.
@@ -46,7 +46,7 @@ pub async fn of_own(client: &Client, images: Vec<String>) -> ImagePlan {
 }
 
 async fn request(client: &Client, request: PlanImagesRequest) -> Result<ImagePlan, String> {
-    match client.call(PATIENCE, async |mut control| control.plan_images(request.clone()).await).await {
+    match client.call(CALL_RETRY, async |mut control| control.plan_images(request.clone()).await).await {
         Ok(view) => decode(&view).map(with_builds_as_fallback).map_err(|error| error.to_string()),
         Err(status) if is_unknown_call(&status) => Ok(ImagePlan::default()),
         Err(status) => Err(status.message().to_owned()),

@@ -9,7 +9,7 @@ use muster_model::packages::{self, PackageChange, upstream};
 use muster_model::view::{BuildView, OwnImageView};
 use muster_proto::control::OwnImagesRequest;
 
-use crate::client::{Client, WATCHING, decode};
+use crate::client::{Client, WATCH_RETRY, decode};
 use crate::exit::{Exit, Failure};
 
 /// Builds by service.
@@ -17,7 +17,7 @@ pub type Pins = BTreeMap<Name, Pin>;
 
 async fn request(client: &Client, service: String) -> Result<Vec<OwnImageView>> {
     let request = OwnImagesRequest { service };
-    decode(&client.call(WATCHING, async |mut control| control.own_images(request.clone()).await).await?)
+    decode(&client.call(WATCH_RETRY, async |mut control| control.own_images(request.clone()).await).await?)
 }
 
 /// The services that run Muster's images, without packages.

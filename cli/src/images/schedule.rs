@@ -8,7 +8,6 @@ use super::recipes::{self, Recipe};
 
 /// A host that can build.
 pub struct Site {
-    /// Its name.
     pub host: Name,
     /// Its available memory.
     pub free_mib: u32,

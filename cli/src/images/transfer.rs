@@ -15,28 +15,28 @@ use tonic::{Code, Status};
 
 use crate::archive::Archive;
 use crate::archive::image::Image;
-use crate::client::{Client, PATIENCE, WATCHING, decode};
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY, decode};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tone, clean};
 use crate::progress::Progress;
 
 /// Longest pause between two checks of the hosts' progress.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Most parts that are in flight at once.
 const WINDOW: usize = 8;
 /// An archive up to this size is sent without waiting for the hosts' responses.
 const SMALL: u64 = (WINDOW * IMAGE_PART) as u64;
-/// Hosts have so long to say whether they have it already, before it is sent.
-const ANSWERS: Duration = Duration::from_secs(5);
-/// How long the coordinator's own deadline may be waited for beyond ours.
-const BEYOND: Duration = Duration::from_secs(30);
-/// What an operator can do about a push that was cut off.
-const AGAIN: &str = "run the same command again to resume";
+/// How long hosts have to report whether they already have the image, before the upload starts.
+const INVENTORY_WAIT: Duration = Duration::from_secs(5);
+/// Added to the push's timeout, so that the coordinator's deadline expires first.
+const DEADLINE_MARGIN: Duration = Duration::from_secs(30);
+/// The hint for an interrupted push.
+const RESUME_HINT: &str = "run the same command again to resume";
 
 /// Where an archive goes.
 pub struct Target {
-    /// Empty = all hosts.
+    /// The hosts to send to. If empty, all hosts.
     pub hosts: Vec<Name>,
     /// Hosts that are not done by then have failed.
     pub timeout: Span,
@@ -56,7 +56,7 @@ pub async fn send(
     archive: &Archive,
     target: &Target,
 ) -> Result<PushView> {
-    Run::new(client, console, archive, target).carry_out().await
+    Run::new(client, console, archive, target).execute().await
 }
 
 /// The result of sending one image.
@@ -84,7 +84,7 @@ pub async fn send_layers(
     let omitted = layers_present(client, &image, &target.hosts).await?.into_values().min().unwrap_or(0);
     let archive = image.archive(names, omitted).await?;
     let mut run = Run::new(client, console, &archive, target);
-    let view = run.carry_out().await?;
+    let view = run.execute().await?;
     let mut delivered = Delivered { view, fingerprint: image.config.fingerprint(), sent_bytes: run.sent };
     drop(run);
     let failed = delivered.view.hosts.iter().filter(|host| host.state == PushState::Failed);
@@ -99,7 +99,7 @@ pub async fn send_layers(
     let Some(omitted) = present.into_values().min() else { return Ok(delivered) };
     let (archive, target) = (image.archive(names, omitted).await?, Target { hosts, build: None, ..*target });
     let mut run = Run::new(client, console, &archive, &target);
-    let mut view = run.carry_out().await?;
+    let mut view = run.execute().await?;
     view.hosts.extend(std::mem::take(&mut delivered.view.hosts));
     view.hosts.sort_by(|a, b| a.host.cmp(&b.host));
     view.hosts.dedup_by(|a, b| a.host == b.host);
@@ -113,7 +113,7 @@ async fn layers_present(client: &Client, image: &Image, hosts: &[Name]) -> Resul
         layers: image.config.layers.clone(),
         hosts: hosts.iter().map(ToString::to_string).collect(),
     };
-    match client.call(WATCHING, async |mut c| c.image_layers(request.clone()).await).await {
+    match client.call(WATCH_RETRY, async |mut c| c.image_layers(request.clone()).await).await {
         Ok(reply) => {
             let bounded = |(host, count)| (host, request.layers.len().min(count as usize));
             Ok(reply.present.into_iter().map(bounded).collect())
@@ -122,13 +122,13 @@ async fn layers_present(client: &Client, image: &Image, hosts: &[Name]) -> Resul
         Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
             Ok(request.hosts.into_iter().map(|host| (host, 0)).collect())
         }
-        Err(status) => Err(cut_off(status)),
+        Err(status) => Err(with_resume_hint(status)),
     }
 }
 
 /// Pauses for a small fraction of the time waited so far, so that a short wait ends promptly.
 async fn pause(since: Instant) {
-    tokio::time::sleep((since.elapsed() / 20).clamp(Duration::from_millis(20), LOOK)).await;
+    tokio::time::sleep((since.elapsed() / 20).clamp(Duration::from_millis(20), POLL_INTERVAL)).await;
 }
 
 /// One push.
@@ -145,57 +145,58 @@ impl<'a> Run<'a> {
         Self { client, archive, target, progress: Progress::new(console), sent: 0 }
     }
 
-    /// Again from where it stopped if the coordinator went away or another one leads.
-    async fn carry_out(&mut self) -> Result<PushView> {
-        let give_up = Instant::now() + Duration::from_millis(self.target.timeout.0.0) + BEYOND;
+    /// Runs the push, and resumes it if the coordinator restarts or the leader changes.
+    async fn execute(&mut self) -> Result<PushView> {
+        let deadline = Instant::now() + Duration::from_millis(self.target.timeout.0.0) + DEADLINE_MARGIN;
         loop {
-            match self.attempt(give_up).await {
+            match self.attempt(deadline).await {
                 Ok(view) => return Ok(view),
-                Err(status) if status.code() == Code::Aborted && Instant::now() < give_up => {
+                Err(status) if status.code() == Code::Aborted && Instant::now() < deadline => {
                     self.say("coordinator", Tone::Warn, "lost track of this push; retrying");
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
-                Err(status) => return Err(cut_off(status)),
+                Err(status) => return Err(with_resume_hint(status)),
             }
         }
     }
 
-    async fn attempt(&mut self, give_up: Instant) -> Result<PushView, Status> {
+    async fn attempt(&mut self, deadline: Instant) -> Result<PushView, Status> {
         let have = loop {
             match self.begin().await {
                 Err(status)
-                    if status.code() == Code::ResourceExhausted && Instant::now() + BEYOND < give_up =>
+                    if status.code() == Code::ResourceExhausted
+                        && Instant::now() + DEADLINE_MARGIN < deadline =>
                 {
                     let (now, text) = (
                         Timestamp(self.client.now_ms()),
                         format!("waiting for a turn: {}", status.message()),
                     );
                     self.progress.show(now, "coordinator", Tone::Plain, &clean(&text));
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 begun => break begun?,
             }
         };
         let begun = Instant::now();
-        let mut view = self.look().await?;
+        let mut view = self.poll().await?;
         while self.archive.size > SMALL
             && view.hosts.iter().any(|host| host.state == PushState::Asked)
-            && begun.elapsed() < ANSWERS
+            && begun.elapsed() < INVENTORY_WAIT
         {
             pause(begun).await;
-            view = self.look().await?;
+            view = self.poll().await?;
         }
         if !is_over(&view) {
             self.send(have).await?;
         }
         let uploaded = Instant::now();
         loop {
-            let view = self.look().await?;
+            let view = self.poll().await?;
             if is_over(&view) {
                 return Ok(view);
             }
-            if Instant::now() >= give_up {
-                return Ok(late(view));
+            if Instant::now() >= deadline {
+                return Ok(mark_timed_out(view));
             }
             pause(uploaded).await;
         }
@@ -214,7 +215,7 @@ impl<'a> Run<'a> {
             build: self.target.build.clone(),
             layered: self.archive.layered,
         };
-        let begun = self.client.call(WATCHING, async |mut c| c.begin_image(request.clone()).await).await?;
+        let begun = self.client.call(WATCH_RETRY, async |mut c| c.begin_image(request.clone()).await).await?;
         Ok(begun.have)
     }
 
@@ -224,7 +225,7 @@ impl<'a> Run<'a> {
             let text = format!("resuming after {} MiB", have >> 20);
             self.say("coordinator", Tone::Plain, &text);
         }
-        let mut told = Instant::now();
+        let mut last_update = Instant::now();
         let mut window = 1;
         while have < self.archive.size {
             let (started, expected) = (Instant::now(), have + (window * IMAGE_PART) as u64);
@@ -236,15 +237,15 @@ impl<'a> Run<'a> {
                     have = taken;
                 }
                 Err(status) if status.code() == Code::Aborted => {
-                    // Perhaps every host was given up meanwhile: then each is told with the reason.
-                    let over = is_over(&self.look().await?);
+                    // The push may have ended on every host meanwhile. Their results explain more than this error.
+                    let over = is_over(&self.poll().await?);
                     return if over { Ok(()) } else { Err(status) };
                 }
                 Err(status) => return Err(status),
             }
-            if told.elapsed() >= LOOK * 4 {
-                told = Instant::now();
-                self.look().await?;
+            if last_update.elapsed() >= POLL_INTERVAL * 4 {
+                last_update = Instant::now();
+                self.poll().await?;
             }
         }
         Ok(())
@@ -258,9 +259,9 @@ impl<'a> Run<'a> {
             self.sent += data.len() as u64;
             let request = SendImageRequest { sha256: self.archive.sha256.clone(), offset, data: data.into() };
             // One call is enough to find another coordinator.
-            let patience = if offset == from { PATIENCE } else { Duration::ZERO };
+            let retry_for = if offset == from { CALL_RETRY } else { Duration::ZERO };
             calls.push(async move {
-                client.call(patience, async |mut c| c.send_image(request.clone()).await).await
+                client.call(retry_for, async |mut c| c.send_image(request.clone()).await).await
             });
         }
         let mut replies = futures::future::join_all(calls).await.into_iter();
@@ -268,9 +269,9 @@ impl<'a> Run<'a> {
         Ok(replies.flatten().map(|reply| reply.have).fold(first, u64::max))
     }
 
-    async fn look(&mut self) -> Result<PushView, Status> {
+    async fn poll(&mut self) -> Result<PushView, Status> {
         let request = ImagePushRequest { sha256: self.archive.sha256.clone() };
-        let reply = self.client.call(WATCHING, async |mut c| c.image_push(request.clone()).await).await?;
+        let reply = self.client.call(WATCH_RETRY, async |mut c| c.image_push(request.clone()).await).await?;
         let view: PushView = decode(&reply).map_err(|error| Status::internal(error.to_string()))?;
         self.show(&view);
         Ok(view)
@@ -293,7 +294,7 @@ impl<'a> Run<'a> {
                 }
                 // The caller reports failures, and a brief transfer has nothing to say before it starts.
                 PushState::Asked | PushState::Wanted | PushState::Failed if self.target.brief => continue,
-                _ => said(host, view.bytes),
+                _ => describe_host(host, view.bytes),
             };
             self.say(host.host.as_str(), tone, &text);
         }
@@ -313,22 +314,22 @@ fn is_over(view: &PushView) -> bool {
     view.hosts.iter().all(|host| host.state.is_final())
 }
 
-/// Nobody waits any longer for the hosts that are left.
-fn late(mut view: PushView) -> PushView {
+/// Marks all unfinished hosts as timed out.
+fn mark_timed_out(mut view: PushView) -> PushView {
     for host in view.hosts.iter_mut().filter(|host| !host.state.is_final()) {
-        let (_, far) = said(host, view.bytes);
+        let (_, far) = describe_host(host, view.bytes);
         host.text = format!("timed out ({far}); push it again with a longer --timeout");
         host.state = PushState::Failed;
     }
     view
 }
 
-/// Nobody answered, or it began anew for too long: what was sent is not lost.
-fn cut_off(status: Status) -> Error {
+/// Adds the hint that the push can be resumed, if the coordinator was unreachable or kept losing track of it.
+fn with_resume_hint(status: Status) -> Error {
     match status.code() {
-        Code::Aborted => Failure::new(Exit::Error, status.message()).hint(AGAIN).into(),
+        Code::Aborted => Failure::new(Exit::Error, status.message()).hint(RESUME_HINT).into(),
         Code::Unavailable | Code::DeadlineExceeded => {
-            Error::from(status).context(format!("the push was interrupted; {AGAIN}"))
+            Error::from(status).context(format!("the push was interrupted; {RESUME_HINT}"))
         }
         _ => status.into(),
     }
@@ -340,7 +341,7 @@ fn percent(part: u64, whole: u64) -> u64 {
 
 /// What to tell of one host.
 #[must_use]
-pub fn said(host: &PushHostView, bytes: u64) -> (Tone, String) {
+pub fn describe_host(host: &PushHostView, bytes: u64) -> (Tone, String) {
     match host.state {
         PushState::Asked => (Tone::Plain, "checking".to_owned()),
         PushState::Wanted => (Tone::Plain, "waiting for the image".to_owned()),
@@ -360,7 +361,7 @@ mod tests {
     use crate::exit;
 
     #[test]
-    fn hosts_that_were_not_done_in_time_did_not_get_it_and_say_how_far_they_were() {
+    fn timed_out_hosts_fail_with_their_progress() {
         let host = |name: &str, state, bytes| PushHostView {
             host: Name::new(name).unwrap(),
             state,
@@ -369,19 +370,19 @@ mod tests {
         };
         let hosts = vec![host("h1", PushState::Loaded, 100), host("h2", PushState::Receiving, 45)];
         let (sha256, names) = ("a0".repeat(32), vec!["app:1".to_owned()]);
-        let view = late(PushView { sha256, names, bytes: 100, received: 100, hosts });
+        let view = mark_timed_out(PushView { sha256, names, bytes: 100, received: 100, hosts });
         assert_eq!([0, 1].map(|at| view.hosts[at].state), [PushState::Loaded, PushState::Failed]);
         assert!(view.hosts[1].text.contains("receiving, 40 %") && view.hosts[1].text.contains("--timeout"));
     }
 
     #[test]
-    fn whoever_was_cut_off_is_told_that_nothing_of_it_is_lost() {
-        let gone = cut_off(Status::unavailable("no coordinator leads at the moment"));
-        assert!(exit::describe(&gone).contains(AGAIN) && exit::of(&gone) == Exit::Unreachable);
-        let forgotten = cut_off(Status::aborted("this image is not being pushed: begin again"));
+    fn an_interrupted_push_suggests_resuming() {
+        let gone = with_resume_hint(Status::unavailable("no coordinator leads at the moment"));
+        assert!(exit::describe(&gone).contains(RESUME_HINT) && exit::of(&gone) == Exit::Unreachable);
+        let forgotten = with_resume_hint(Status::aborted("this image is not being pushed: begin again"));
         assert!(!exit::describe(&forgotten).contains("the platform was changed"));
-        assert_eq!(exit::hint(&forgotten).as_deref(), Some(AGAIN));
-        let refused = cut_off(Status::failed_precondition("no room"));
+        assert_eq!(exit::hint(&forgotten).as_deref(), Some(RESUME_HINT));
+        let refused = with_resume_hint(Status::failed_precondition("no room"));
         assert_eq!((exit::describe(&refused).as_str(), exit::of(&refused)), ("no room", Exit::Refused));
     }
 }

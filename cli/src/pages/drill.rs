@@ -103,7 +103,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_report_tells_rto_losses_and_what_acted() {
+    fn a_report_shows_rto_losses_and_the_recovery_mechanism() {
         let json = json!({
             "drill": "kill-primary", "service": "pg-main", "fault": "kill-container", "target": "pg-main/1", "host": "h1",
             "started": NOW.0 - 9000, "fault_at": NOW, "healthy_at": NOW.0 + 4000, "healthy_after_ms": 4000,

@@ -1,4 +1,4 @@
-//! Explanations, and what a loss would do.
+//! The output of `muster explain` and `muster whatif`.
 
 use muster_model::view::{ExplainView, LossView, WhatIfView};
 
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn each_service_says_what_goes_on_and_why() {
+    fn each_service_shows_its_availability_and_the_reason() {
         let services = vec![loss("pg-main", true, true), loss("pg-two", false, false)];
         let view = WhatIfView { host: "h1".to_owned(), services, control_plane: None };
         let text = losses(&view, Paint::new(false));

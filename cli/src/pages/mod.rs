@@ -1,4 +1,4 @@
-//! Views as text for people. Pure: a view and colours in, lines out.
+//! Renders views as text, without any I/O.
 
 pub mod backups;
 pub mod catalog;
@@ -34,7 +34,7 @@ pub fn health_word(service: &ServiceView) -> (String, Tone) {
     (label, level.map_or(Tone::Plain, tone_of))
 }
 
-/// The colour of a health word.
+/// The colour of a health level.
 #[must_use]
 pub const fn tone_of(word: HealthWord) -> Tone {
     match word {

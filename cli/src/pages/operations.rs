@@ -1,4 +1,4 @@
-//! Tables of operations, with what to do about those that wait.
+//! Tables of operations, with hints for the paused ones.
 
 use muster_model::time::Timestamp;
 pub use muster_model::view::operation_name;
@@ -14,7 +14,7 @@ pub fn operation_title(view: &OperationView) -> String {
     format!("{} {} of {}", operation_name(&view.kind), view.id, view.service)
 }
 
-/// A table of operations, and below it what to do about each that waits for an operator.
+/// A table of operations, followed by a hint for each one that needs an operator.
 #[must_use]
 pub fn operations(all: &[OperationView], now: Timestamp, paint: Paint) -> String {
     let mut table = Table::new(&["ID", "KIND", "SERVICE", "STATE", "STARTED", "STEP"]);
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_waits_for_an_operator_says_which_command_goes_on() {
+    fn a_paused_operation_shows_how_to_resume_it() {
         let goes_on = OperationView { state: OperationState::Running, remedy: None, ..sample::operation() };
         let text = operations(&[sample::operation(), goes_on], sample::NOW, Paint::new(false));
         let below: Vec<&str> = text.lines().skip(3).collect();

@@ -1,11 +1,11 @@
-//! A plan: what changes, where members go, what can then be lost.
+//! The output of `muster plan`: changes, placement and fault tolerance.
 
 use muster_model::view::{ChangeView, PlanView};
 
 use super::section;
 use crate::output::{Paint, Tone, clean};
 
-/// The page, without refusals: they are the error that follows.
+/// Renders a plan. Its refusals are printed separately, as an error.
 #[must_use]
 pub fn plan(view: &PlanView, paint: Paint) -> String {
     let mut text = changes(&view.changes, paint);
@@ -93,7 +93,7 @@ Warnings
     }
 
     #[test]
-    fn no_changes_are_said() {
+    fn an_empty_plan_reports_no_changes() {
         let nothing = PlanView { changes: Vec::new(), warnings: Vec::new(), ..sample::plan() };
         assert!(plan(&nothing, Paint::new(false)).starts_with("No changes"));
     }

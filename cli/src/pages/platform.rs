@@ -9,7 +9,6 @@ use super::{failures, health_word, operations, ready_members, section};
 use crate::age::{age, utc};
 use crate::output::{Paint, Table, Tone, clean};
 
-/// The page.
 #[must_use]
 pub fn platform(view: &PlatformView, paint: Paint) -> String {
     let mut text = format!(
@@ -92,7 +91,7 @@ fn coordinators(all: &[CoordinatorView], paint: Paint) -> String {
     format!("coordinators  {}\n", list.join(", "))
 }
 
-/// One line while all is well, one more for each host that is not.
+/// A summary of the hosts, and a line for each host that needs attention.
 fn host_line(all: &[HostView], paint: Paint) -> String {
     if all.is_empty() {
         return "hosts         none yet: add one with `muster host add USER@HOST` or `muster token host`\n"
@@ -151,7 +150,7 @@ fn services(view: &PlatformView) -> Table {
 
 fn leader(service: &ServiceView) -> String {
     let having = |role: &'static str| service.members.iter().filter(move |m| m.role.as_deref() == Some(role));
-    // Redis calls it master; a cluster has several, and none of them leads the service.
+    // Redis reports the role `master`. A Redis Cluster has several, so none of them is the service's primary.
     let only_master = having("master").next().filter(|_| having("master").count() == 1);
     let found = having("leader").next().or(only_master);
     found.map(|member| format!("{} on {}", member.slot, member.host)).unwrap_or_default()
@@ -240,7 +239,7 @@ Notices
     }
 
     #[test]
-    fn a_new_platform_is_told_how_hosts_and_services_come_to_it() {
+    fn an_empty_platform_shows_how_to_add_hosts_and_services() {
         let mut view = sample::platform();
         view.hosts.clear();
         view.services.clear();
@@ -250,7 +249,7 @@ Notices
     }
 
     #[test]
-    fn one_master_leads_and_several_do_not() {
+    fn only_a_single_redis_master_is_shown_as_primary() {
         let mut view = sample::platform();
         let web = &mut view.services[2];
         web.members[1].role = Some("master".to_owned());

@@ -83,7 +83,7 @@ pub fn service(view: &PlatformView, one: &ServiceView, paint: Paint) -> String {
     text
 }
 
-/// `${secret:NAME}` stands where a password goes.
+/// Replaces each `${secret:NAME}` in a URL with `***`.
 fn without_password(url: &str) -> String {
     let mut parts = url.split("${secret:");
     let mut text = parts.next().unwrap_or_default().to_owned();

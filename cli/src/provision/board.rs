@@ -13,7 +13,6 @@ use crate::progress::Progress;
 pub struct Board(Mutex<Progress>);
 
 impl Board {
-    /// An empty one.
     #[must_use]
     pub fn new(console: &Console) -> Self {
         Self(Mutex::new(Progress::new(console)))

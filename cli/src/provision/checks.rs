@@ -43,7 +43,6 @@ pub fn require_none(problems: Vec<Problem>, skipped: &[String], state: &str) -> 
 
 /// The platform that hosts are to join.
 pub struct Target<'a> {
-    /// Its name.
     pub name: &'a Name,
     /// Its random id; absent if it does not exist yet.
     pub id: Option<&'a str>,
@@ -140,7 +139,7 @@ fn docker(label: &str, facts: &Facts) -> Option<Problem> {
     Some(Problem::new(label, "engine", format!("Docker {version} {reason}"), fix))
 }
 
-/// Why a version of Docker Engine cannot be used, and the remedy.
+/// Why a version of Docker Engine cannot be used, and how to fix that.
 #[must_use]
 pub fn unsupported_docker(version: &str) -> Option<(&'static str, &'static str)> {
     Some(match version_numbers(version)[..] {

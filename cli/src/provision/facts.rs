@@ -20,7 +20,6 @@ use crate::ssh::remote::Remote;
 pub struct AgentIdentity {
     /// The platform's random id.
     pub platform_id: String,
-    /// The platform's name.
     pub platform_name: Name,
     /// The host's id.
     pub host: HostId,
@@ -31,9 +30,8 @@ pub struct AgentIdentity {
 /// The identity of a host's coordinator.
 #[derive(Debug, Clone, Deserialize)]
 pub struct CoordinatorIdentity {
-    /// Its number in the Raft group.
+    /// Its node id in the Raft group.
     pub node: u64,
-    /// Its name.
     pub name: Name,
     /// The platform's random id.
     pub platform_id: String,

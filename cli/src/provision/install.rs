@@ -101,7 +101,7 @@ pub async fn prepare(server: &Server, payload: &Payload, board: &Board) -> Resul
 /// Uploads a binary beside the installed one, and checks that it arrived intact and runs there.
 ///
 /// # Errors
-/// It does not.
+/// The upload failed, the digest differs, or the binary does not run.
 pub async fn stage(remote: &Remote, binary: &Binary) -> Result<()> {
     let Binary { name, digest, .. } = binary;
     let script = format!(
@@ -188,7 +188,7 @@ pub struct Diagnosis {
 /// Runs the doctor. Without `settings`, the platform's subnets are unknown and a collision is only a warning.
 ///
 /// # Errors
-/// It does not run.
+/// The doctor cannot be run.
 pub async fn diagnose(server: &Server, settings: Option<&Settings>, needs_mesh: bool) -> Result<Diagnosis> {
     let options = settings.map_or_else(String::new, |settings| {
         let subnets: Vec<String> = settings.subnets().iter().map(ToString::to_string).collect();

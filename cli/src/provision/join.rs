@@ -19,7 +19,7 @@ use super::ports::{self, how_to_open};
 use super::problem::Problem;
 use super::server::Server;
 use super::{AGENT, BIN_DIR, COORDINATOR, all};
-use crate::client::{Client, PATIENCE, WATCHING, decode};
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY, decode};
 use crate::exit::{self, Exit, Failure};
 use crate::setup::settings::{Settings, preset_name};
 use crate::ssh::remote::quote;
@@ -56,7 +56,6 @@ pub fn not_started(host: &str, unit: &str, cause: &anyhow::Error) -> anyhow::Err
 
 /// One run of `platform create` or `host add`, after its checks have passed.
 pub struct Setup<'a> {
-    /// The hosts.
     pub servers: &'a [Server],
     /// The platform's settings, if they are known.
     pub settings: Option<&'a Settings>,
@@ -174,7 +173,7 @@ impl Setup<'_> {
         }
         for server in self.servers {
             let reports = async || {
-                let hosts = client.status(PATIENCE).await?.hosts;
+                let hosts = client.status(CALL_RETRY).await?.hosts;
                 let own = hosts.iter().find(|host| host.name == server.name);
                 // The scheduler places nothing on a host before it knows its size.
                 let is_ready =
@@ -196,9 +195,9 @@ impl Setup<'_> {
     }
 
     async fn mesh_problems(&self, client: &Client) -> Result<Vec<Problem>> {
-        let hosts = client.status(PATIENCE).await?.hosts;
+        let hosts = client.status(CALL_RETRY).await?.hosts;
         let net: NetView =
-            decode(&client.call(PATIENCE, async |mut control| control.net(NetRequest {}).await).await?)?;
+            decode(&client.call(CALL_RETRY, async |mut control| control.net(NetRequest {}).await).await?)?;
         let server = |name: &Name| self.servers.iter().find(|server| server.name == *name);
         let is_up =
             |name: &Name| hosts.iter().any(|host| host.name == *name && host.liveness != Liveness::Down);
@@ -228,7 +227,7 @@ async fn join(client: &Client, server: &Server, role: &str, identity: &str, opti
     let request =
         CreateTokenRequest { caller: client.caller(), role: role.to_owned(), life_seconds: TOKEN_LIFE_S };
     let token =
-        client.call(WATCHING, async |mut control| control.create_token(request.clone()).await).await?;
+        client.call(WATCH_RETRY, async |mut control| control.create_token(request.clone()).await).await?;
     let binary = if role == "host" { AGENT } else { COORDINATOR };
     let coordinators: String =
         token.coordinators.iter().map(|one| format!(" --coordinator {}", quote(one))).collect();

@@ -27,7 +27,7 @@ pub struct Server {
     pub name: Name,
     /// Where other hosts reach it.
     pub address: Ipv4Addr,
-    /// Its failure domain; absent = its own.
+    /// Its failure domain. By default, each host is its own.
     pub zone: Option<String>,
     /// The labels that it joins with.
     pub labels: std::collections::BTreeMap<String, String>,

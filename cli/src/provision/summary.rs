@@ -104,7 +104,7 @@ fn count(number: usize, noun: &str) -> String {
 /// Prints the result: the doctor's warnings, each once for all hosts that have it, and `text`; or JSON.
 ///
 /// # Errors
-/// The reader is gone.
+/// Standard output cannot be written.
 pub fn report(
     console: &Console,
     servers: &[Server],

@@ -18,7 +18,7 @@ use crate::ssh::destination::Destination;
 pub struct Record {
     /// Absent for a platform that was set up manually or from another machine.
     pub settings: Option<Settings>,
-    /// How each host is reached; `null` = it is this machine.
+    /// How each host is reached, or `None` for this machine.
     pub hosts: BTreeMap<Name, Option<Destination>>,
     /// The coordinators that are reached through SSH, by endpoint.
     pub tunnels: BTreeMap<String, Destination>,

@@ -1,7 +1,7 @@
-//! Mistakes in a file as text: place, line, caret and remedy. Finds none itself.
+//! Renders the errors in a file, each with its location, source line and hint.
 
 use muster_model::view::Diagnostic;
-use muster_runtime::telemetry::steers;
+use muster_runtime::telemetry::is_control_or_bidi;
 
 use super::SpecFile;
 use crate::output::{Paint, Tone, clean};
@@ -9,13 +9,13 @@ use crate::output::{Paint, Tone, clean};
 /// Longest source line that is shown, in characters.
 const LINE_SHOWN: usize = 160;
 
-/// All mistakes, in the order given.
+/// Renders errors, in the order given.
 #[must_use]
 pub fn render(file: &SpecFile, found: &[Diagnostic], paint: Paint) -> String {
     all(file, found, ("error:", "error"), paint)
 }
 
-/// What a plan refuses, in the order given.
+/// Renders a plan's refusals, in the order given.
 #[must_use]
 pub fn refused(file: &SpecFile, found: &[Diagnostic], paint: Paint) -> String {
     all(file, found, ("refused:", "refusal"), paint)
@@ -41,7 +41,8 @@ fn render_one(file: &SpecFile, lines: &[&str], found: &Diagnostic, heading: &str
     let index = usize::try_from(found.line).unwrap_or(usize::MAX).checked_sub(1);
     if let Some(line) = index.and_then(|index| lines.get(index)) {
         let start = usize::try_from(column - 1).unwrap_or(usize::MAX);
-        let shown: String = line.chars().take(LINE_SHOWN).map(|c| if steers(c) { ' ' } else { c }).collect();
+        let shown: String =
+            line.chars().take(LINE_SHOWN).map(|c| if is_control_or_bidi(c) { ' ' } else { c }).collect();
         let marks = "^".repeat(token_len(&shown, start));
         text += &format!("{bar}\n{} {shown}\n", paint.tone(Tone::Dim, &format!("{number} |")));
         if start <= shown.chars().count() {
@@ -59,7 +60,7 @@ fn render_one(file: &SpecFile, lines: &[&str], found: &Diagnostic, heading: &str
     text
 }
 
-/// How many characters the caret underlines: the key or value that stands there.
+/// The length of the key or value at `start`, which the carets underline.
 fn token_len(line: &str, start: usize) -> usize {
     let rest: String = line.chars().skip(start).collect();
     let token = rest.split([':', ' ', ',', ']', '}']).next().unwrap_or_default();
@@ -71,9 +72,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mistake_shows_its_line_with_a_caret_and_the_remedy() {
+    fn an_error_shows_its_line_with_a_caret_and_a_hint() {
         let text = "muster: 1\nplatfrom: shop\n".to_owned();
-        let wrong = muster_spec::parse(&text).unwrap_err();
+        let errors = muster_spec::parse(&text).unwrap_err();
         let file = SpecFile::unfilled("shop.yaml", text);
         let expected = "\
 error: unknown field `platfrom`
@@ -84,7 +85,7 @@ error: unknown field `platfrom`
   = help: did you mean `platform`?
 
 shop.yaml: 1 error, nothing was changed";
-        assert_eq!(render(&file, &wrong, Paint::new(false)), expected);
+        assert_eq!(render(&file, &errors, Paint::new(false)), expected);
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub struct Overrides {
 /// One host argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostArgument {
-    /// Where to connect; absent = this machine.
+    /// Where to connect, or `None` for this machine.
     pub destination: Option<Destination>,
     /// What follows the first comma.
     pub overrides: Overrides,

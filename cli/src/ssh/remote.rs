@@ -192,7 +192,7 @@ impl Remote {
         Err(Failure::new(Exit::Error, message).hint(hint).into())
     }
 
-    /// The SSH destination; absent = this machine.
+    /// The SSH destination, or `None` for this machine.
     #[must_use]
     pub fn destination(&self) -> Option<&Destination> {
         self.ssh.as_ref().map(|ssh| &ssh.destination)

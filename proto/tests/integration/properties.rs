@@ -1,5 +1,4 @@
-//! Any bytes as any message: an error or a message, never a panic; a message that was read is the same when it is
-//! written and read again.
+//! Decoding arbitrary bytes never panics, and every decoded message survives a round trip.
 
 use bytes::Bytes;
 use muster_property::{Target, bytes as damage};

@@ -1,11 +1,11 @@
-//! Translates a unit's capability limits into the program `setpriv`; knows no policy.
+//! Translates a unit's capability limits into arguments of `setpriv`.
 
 use anyhow::{Result, ensure};
 
-/// What a unit's processes may never gain.
+/// The limits on the privileges of a unit's processes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Privileges {
-    /// In the words of `setpriv --bounding-set`; `None` leaves the set alone.
+    /// In the syntax of `setpriv --bounding-set`. `None` leaves the set unchanged.
     bounding_set: Option<Vec<String>>,
     pub no_new_privileges: bool,
 }
@@ -27,11 +27,11 @@ impl Privileges {
         Ok(())
     }
 
-    /// The words that go before a command line; empty when nothing is limited.
+    /// The prefix of the unit's command line. Empty if there are no limits.
     pub fn wrapper(&self) -> Vec<String> {
         let mut words = Vec::new();
         if let Some(set) = &self.bounding_set {
-            // What the machine itself does not have cannot be kept: `+` of it would be refused.
+            // A capability that the machine itself lacks cannot be added to the set.
             let kept = set.join(",");
             words.extend(["--inh-caps".to_owned(), "-all".to_owned(), "--bounding-set".to_owned(), kept]);
         }

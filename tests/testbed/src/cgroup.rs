@@ -1,4 +1,4 @@
-//! Puts hosts into cgroups, on v1, v2 and the hybrid of both: limits, freezing, who is inside, removal.
+//! Creates, limits, freezes and removes the hosts' cgroups, on cgroup v1, v2 and hybrid systems.
 
 use std::fs;
 use std::io;
@@ -13,14 +13,14 @@ use crate::command::poll;
 
 const MOUNTS: &str = "/proc/self/mounts";
 const TREE: &str = "/sys/fs/cgroup";
-/// What the supervisor, the engine and entered commands of a host run in; containers are beside it.
+/// The cgroup of a host's supervisor, Docker daemon and commands. Those of its containers are siblings.
 const SYSTEM: &str = "sys";
 
 /// The cgroup trees of the machine.
 pub struct Cgroups {
     /// Trees a process must join: all of v1, or the one of v2.
     joined: Vec<Hierarchy>,
-    /// Every mounted tree: in hybrid mode runc also makes folders in the v2 tree, which nobody else removes.
+    /// Every mounted tree. In hybrid mode, runc also creates directories in the v2 tree and does not remove them.
     all: Vec<PathBuf>,
     unified: bool,
 }
@@ -66,12 +66,12 @@ impl Cgroups {
         Self { joined, all, unified }
     }
 
-    /// Whether there is any tree, and one that can freeze.
+    /// Whether a tree supports freezing.
     pub fn usable(&self) -> bool {
         self.unified || self.joined.iter().any(|tree| tree.controls("freezer"))
     }
 
-    /// Makes the cgroups of a host; harmless when they exist.
+    /// Creates the cgroups of a host. Idempotent.
     pub fn make(&self, top: &str, host: &str, memory_bytes: Option<u64>) -> Result<()> {
         for tree in &self.joined {
             let levels = [top.to_owned(), format!("{top}/{host}"), format!("{top}/{host}/{SYSTEM}")];
@@ -96,7 +96,7 @@ impl Cgroups {
             if self.unified {
                 write(&host_dir.join("memory.max"), &bytes.to_string())?;
             } else if tree.controls("memory") {
-                // Already on, or fixed on, in most kernels.
+                // Most kernels have this enabled already, or do not allow changing it.
                 let _ = fs::write(host_dir.join("memory.use_hierarchy"), "1");
                 write(&host_dir.join("memory.limit_in_bytes"), &bytes.to_string())?;
             }
@@ -104,7 +104,7 @@ impl Cgroups {
         Ok(())
     }
 
-    /// `sh` that joins the host's cgroups and becomes the command that follows.
+    /// A shell that joins the host's cgroups, and then executes the arguments that the caller adds.
     pub fn inside(&self, top: &str, host: &str) -> Command {
         let mut script = String::from("set -e; ");
         for file in self.join_files(top, host) {
@@ -136,7 +136,7 @@ impl Cgroups {
             .try_for_each(|it| write(&dir.join(format!("blkio.throttle.{it}_iops_device")), &rule))
     }
 
-    /// Freezes or thaws all processes below `top/host`, and waits until it is so.
+    /// Freezes or thaws all processes below `top/host`, and waits for completion.
     pub fn freeze(&self, top: &str, host: &str, frozen: bool) -> Result<()> {
         let (file, word) = match (self.unified, frozen) {
             (true, true) => ("cgroup.freeze", "1"),
@@ -171,17 +171,17 @@ impl Cgroups {
     /// Kills all processes below `path`, and removes it.
     pub fn end(&self, path: &str, deadline: Duration) -> Result<()> {
         for pid in self.processes(path).into_iter().filter_map(Pid::from_raw) {
-            // Gone meanwhile is fine.
+            // The process may have exited already.
             let _ = kill_process(pid, Signal::KILL);
         }
         self.remove(path, deadline)
     }
 
-    /// Removes `path` from every tree. Errors: something still lives in it after `deadline`.
+    /// Removes `path` from every tree. Fails if it still has processes after `deadline`.
     pub fn remove(&self, path: &str, deadline: Duration) -> Result<()> {
         poll(deadline, || {
             for tree in &self.all {
-                // Retried below until it succeeds: processes leave a moment after they died.
+                // Retried, because killed processes take a moment to leave their cgroup.
                 let _ = remove_tree(&tree.join(path));
             }
             self.existing(path).is_empty().then_some(())
@@ -215,7 +215,7 @@ fn inherit_cpuset(dir: &Path) -> Result<()> {
 
 fn enable_controllers(dir: &Path) {
     for controller in ["cpu", "memory", "pids", "io", "cpuset"] {
-        // A controller that the machine does not hand out is not needed either.
+        // Controllers that the machine does not delegate are optional.
         let _ = fs::write(dir.join("cgroup.subtree_control"), format!("+{controller}"));
     }
 }

@@ -1,4 +1,4 @@
-//! Runs a program with a deadline and a bounded output; nothing it started outlives the deadline.
+//! Runs a command with a deadline and bounded output. At the deadline, its process group is killed.
 
 use std::io::{Read, Write};
 use std::os::unix::process::CommandExt;
@@ -11,10 +11,10 @@ use anyhow::{Context, Result, bail};
 
 /// Each of the two streams is kept up to this size; the rest is read and thrown away.
 const STREAM_BYTES_MAX: usize = 16 << 20;
-/// How long the streams may stay open after the program itself ended: a daemon it left behind may hold them for ever.
+/// How long to keep reading after the command exits. A daemon that it started may hold the pipes open indefinitely.
 const DRAIN: Duration = Duration::from_millis(500);
 
-/// What a program that ended by itself left behind.
+/// The result of a command that exited before its deadline.
 #[derive(Debug, Clone)]
 pub struct Output {
     pub status: ExitStatus,
@@ -32,13 +32,13 @@ impl Output {
 pub fn run(command: &mut Command, input: &str, deadline: Duration) -> Result<Output> {
     let what = describe(command);
     let end = Instant::now() + deadline;
-    // A group of its own: the deadline must reach what the program forked, too.
+    // A separate process group, so that the deadline also kills child processes.
     command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().with_context(|| format!("starting {what}"))?;
     let stdout = child.stdout.take().map(Stream::read);
     let stderr = child.stderr.take().map(Stream::read);
     if let Some(mut stdin) = child.stdin.take() {
-        // A program that does not read its input says so by its exit status.
+        // The command may not read its input. Its exit status reports any failure.
         let _ = stdin.write_all(input.as_bytes());
     }
     let Some(status) = wait(&mut child, end).with_context(|| format!("waiting for {what}"))? else {
@@ -54,7 +54,7 @@ pub fn run(command: &mut Command, input: &str, deadline: Duration) -> Result<Out
     })
 }
 
-/// Like [`run`], and a failing exit status is an error that carries what the program said. Returns standard output.
+/// Like [`run`], but returns standard output, and turns a failing exit status into an error with standard error.
 pub fn checked(command: &mut Command, input: &str, deadline: Duration) -> Result<String> {
     let output = run(command, input, deadline)?;
     if !output.success() {
@@ -63,7 +63,7 @@ pub fn checked(command: &mut Command, input: &str, deadline: Duration) -> Result
     Ok(output.stdout)
 }
 
-/// Polls `probe` until it says `Some`, at most until `deadline`; `None` when time is up.
+/// Polls `probe` until it returns `Some`. Returns `None` after `deadline`.
 pub fn poll<T>(deadline: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
     let end = Instant::now() + deadline;
     let mut pause = Duration::from_millis(1);
@@ -86,7 +86,7 @@ fn wait(child: &mut Child, end: Instant) -> Result<Option<ExitStatus>> {
 
 fn kill_group(child: &Child) {
     if let Some(pid) = i32::try_from(child.id()).ok().and_then(rustix::process::Pid::from_raw) {
-        // Already gone is as good as killed.
+        // The group may have exited already.
         let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
     }
 }
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_daemon_left_behind_does_not_hold_up_the_caller() {
+    fn a_forked_daemon_does_not_block_the_caller() {
         let began = Instant::now();
         let mut command = Command::new("sh");
         command.args(["-c", "echo done; sleep 3 &"]);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_carries_what_was_said() {
+    fn a_failure_includes_standard_error() {
         let mut command = Command::new("sh");
         command.args(["-c", "cat >&2; exit 3"]);
         let error = checked(&mut command, "no such thing", Duration::from_secs(2)).unwrap_err();

@@ -1,4 +1,4 @@
-//! Decides names, places and sizes of one testbed, from the environment only; touches nothing.
+//! A testbed's names, paths and sizes, read from environment variables.
 
 use std::env;
 use std::net::Ipv4Addr;
@@ -8,16 +8,16 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::flavor::Flavor;
 
-/// Places that a host covers with something of its own: state below them would be hidden inside.
+/// Paths that a host mounts over. State below them would be invisible inside it.
 const HIDDEN_INSIDE: [&str; 7] = ["/run", "/etc", "/var/lib", "/usr", "/dev", "/proc", "/sys"];
 /// Places that an empty host covers in addition.
 const HIDDEN_INSIDE_EMPTY: [&str; 3] = ["/root", "/home", "/tmp"];
-/// `<prefix>-root` is an interface name, of which the kernel takes 15 characters.
+/// `<prefix>-root` is an interface name, which the kernel limits to 15 characters.
 const PREFIX_LENGTH_MAX: usize = 10;
 const HOSTNAME_LENGTH_MAX: usize = 32;
 const HOSTS_MAX: usize = 64;
 
-/// One testbed. Two of them with other `dir`, `prefix` and `net` run side by side.
+/// The settings of a testbed. Testbeds can run concurrently if `dir`, `prefix` and `net` all differ.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     /// State: disks, logs, golden image store. `MUSTER_TB_DIR`.
@@ -32,9 +32,10 @@ pub struct Config {
     pub memory_bytes: Option<u64>,
     /// Boot with `ip_forward` already on: Docker then leaves its FORWARD chain at ACCEPT. `MUSTER_TB_FORWARD=1`.
     pub forward: bool,
-    /// Our programs, seen inside at /usr/local/lib/muster. `MUSTER_BIN_DIR`, by default where the running program is.
+    /// Muster's binaries, which hosts see in /usr/local/lib/muster. `MUSTER_BIN_DIR`, by default this executable's
+    /// directory.
     pub bin_dir: PathBuf,
-    /// Where bin/gotatun may be. `MUSTER_CACHE`.
+    /// The cache, which may contain bin/gotatun. `MUSTER_CACHE`.
     pub cache_dir: PathBuf,
     /// The shipped unit files. `MUSTER_TB_UNITS`, by default deploy/systemd of this repository.
     pub unit_dir: PathBuf,
@@ -43,7 +44,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Errors: a variable that is set to something unusable, with its name.
+    /// Fails with the name of a variable that has an invalid value.
     pub fn from_env() -> Result<Self> {
         let program = env::current_exe().context("finding the running program")?;
         Self::from_lookup(&program, |key| env::var(key).ok().filter(|value| !value.is_empty()))
@@ -52,7 +53,7 @@ impl Config {
     fn from_lookup(program: &Path, get: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let text = |key: &str, default: &str| get(key).unwrap_or_else(|| default.to_owned());
         let here = program.parent().unwrap_or_else(|| Path::new("/"));
-        // Test programs of cargo live one folder below the binaries.
+        // Cargo puts test executables one directory below the binaries.
         let here = if here.ends_with("deps") { here.parent().unwrap_or(here) } else { here };
         let config = Self {
             dir: PathBuf::from(text("MUSTER_TB_DIR", "/var/tmp/muster-testbed")),

@@ -1,4 +1,4 @@
-//! The conversation between the testbed and the supervisor of a host: one JSON line each way over a socket; decides nothing.
+//! The protocol between the testbed and a host's supervisor: one JSON line each way over a Unix socket.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -14,9 +14,8 @@ use serde::{Deserialize, Serialize};
 /// The supervisor's second socket, for `systemctl` inside the host.
 pub const INSIDE_SOCKET: &str = "/run/systemd/testbed.sock";
 const LINE_BYTES_MAX: u64 = 256 << 10;
-const PEER_PATIENCE: Duration = Duration::from_secs(5);
+const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the supervisor is asked.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Request {
     pub verb: Verb,
@@ -26,7 +25,7 @@ pub struct Request {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verb {
-    /// Of all units.
+    /// Only returns the status of all units.
     Status,
     /// Reads the unit files again.
     Reload,
@@ -46,7 +45,7 @@ pub enum Verb {
 pub struct UnitStatus {
     pub name: String,
     pub state: UnitState,
-    /// Main process, in the host's own numbering.
+    /// The main process, in the host's PID namespace.
     pub pid: Option<i32>,
     /// How often it was started since boot.
     pub starts: u64,
@@ -59,11 +58,11 @@ pub enum UnitState {
     Off,
     /// Waits for units named in After=.
     Queued,
-    /// Runs, and has not said yet that it is ready (Type=notify).
+    /// Running, but has not signalled readiness yet (Type=notify).
     Starting,
     Up,
     Stopping,
-    /// Ended, and is started again after RestartSec=.
+    /// Exited, and restarts after RestartSec=.
     Resting,
 }
 
@@ -73,11 +72,11 @@ struct Reply {
     units: Vec<UnitStatus>,
 }
 
-/// A request and where its answer goes: the state of all units after it was taken.
+/// A request, and the channel for its response: the resulting status of all units.
 pub type Incoming = (Request, Sender<Result<Vec<UnitStatus>>>);
 
-/// Asks the supervisor behind `socket`. Errors: no answer within `deadline`, or the supervisor refused.
-pub fn ask(socket: &Path, verb: Verb, unit: &str, deadline: Duration) -> Result<Vec<UnitStatus>> {
+/// Sends a request to a supervisor. Fails if it refuses, or does not respond within `deadline`.
+pub fn send_request(socket: &Path, verb: Verb, unit: &str, deadline: Duration) -> Result<Vec<UnitStatus>> {
     let mut stream = UnixStream::connect(socket).context("the host's supervisor does not listen")?;
     stream.set_read_timeout(Some(deadline))?;
     stream.set_write_timeout(Some(deadline))?;
@@ -97,7 +96,7 @@ pub fn listen(socket: &Path, sender: Sender<Incoming>) -> Result<()> {
         UnixListener::bind(socket).with_context(|| format!("listening on {}", socket.display()))?;
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            // A caller that goes away or talks nonsense harms only itself.
+            // A client that disconnects or sends an invalid request must not stop the listener.
             let _ = serve(&stream, &sender);
         }
     });
@@ -105,8 +104,8 @@ pub fn listen(socket: &Path, sender: Sender<Incoming>) -> Result<()> {
 }
 
 fn serve(mut stream: &UnixStream, requests: &Sender<Incoming>) -> Result<()> {
-    stream.set_read_timeout(Some(PEER_PATIENCE))?;
-    stream.set_write_timeout(Some(PEER_PATIENCE))?;
+    stream.set_read_timeout(Some(PEER_TIMEOUT))?;
+    stream.set_write_timeout(Some(PEER_TIMEOUT))?;
     let request: Request = serde_json::from_str(&read_line(stream)?)?;
     let (sender, answer) = mpsc::channel();
     requests.send((request, sender))?;
@@ -129,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_reaches_the_caller_and_nonsense_harms_nobody() {
+    fn refusals_are_returned_and_invalid_requests_are_survived() {
         let dir = std::env::temp_dir().join(format!("muster-testbed-control-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let socket = dir.join("s");
@@ -141,7 +140,7 @@ mod tests {
             }
         });
         UnixStream::connect(&socket).unwrap().write_all(b"nonsense\n").unwrap();
-        let error = ask(&socket, Verb::Start, "ghost", PEER_PATIENCE).unwrap_err();
+        let error = send_request(&socket, Verb::Start, "ghost", PEER_TIMEOUT).unwrap_err();
         assert_eq!(error.to_string(), "no unit ghost");
         fs::remove_dir_all(&dir).unwrap();
     }

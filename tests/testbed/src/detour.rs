@@ -1,4 +1,4 @@
-//! Bad links without netem: the router sends what goes from host to host through `wirefilter`, which holds each packet back.
+//! Emulates bad links without netem: the router diverts traffic between hosts through `wirefilter`, which delays it.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::wan::{Wan, batch, delete, has_link, link_of};
 const INTO: &str = "into";
 /// Where packets come back to the router.
 pub const BACK: &str = "back";
-/// The next hop of all that takes the detour. Nobody has this address; its hardware address is that of [`BACK`].
+/// The IP and MAC address of the detour's next hop. The IP address is unassigned, and the MAC address is that of [`BACK`].
 const HOP: (&str, &str) = ("169.254.0.1", "02:00:00:00:00:01");
-/// Of the router's routes.
+/// The routing table for diverted packets.
 const TABLE: u8 = 75;
-/// Of its programs' cgroup and folder. No host can have this name: it has a dot.
+/// The name of the detour's cgroup and directory. The dot prevents a collision with a host name.
 const NAME: &str = "wan.detour";
 
 const STEP: Duration = Duration::from_secs(15);
@@ -27,15 +27,15 @@ const STEP: Duration = Duration::from_secs(15);
 /// What happens to each packet on its way from one host to another.
 #[derive(Debug, Clone, Copy)]
 pub struct BadLinks {
-    /// It is held back so long on average.
+    /// The mean delay.
     pub delay_ms: u32,
-    /// Up to so much longer or shorter, each by itself: packets overtake each other.
+    /// The maximum deviation from the mean. It is drawn for each packet, so packets are reordered.
     pub jitter_ms: u32,
-    /// So many of a hundred arrive once more.
+    /// The share of packets that are duplicated.
     pub duplicate_percent: u8,
 }
 
-/// The router's detour, standing or not.
+/// A handle to the detour, which may be open or closed.
 pub struct Detour<'a> {
     config: &'a Config,
     wan: Wan<'a>,
@@ -46,7 +46,8 @@ impl<'a> Detour<'a> {
         Self { config, wan: Wan::new(config) }
     }
 
-    /// For what the hosts with these numbers send to each other, instead of one that stands. This machine's link stays good.
+    /// Diverts the traffic between the hosts with these indexes, replacing any open detour. This machine's link is
+    /// unaffected.
     pub fn open(&self, links: BadLinks, hosts: &[u8]) -> Result<()> {
         let BadLinks { delay_ms, jitter_ms, duplicate_percent } = links;
         ensure!(jitter_ms <= delay_ms, "no packet arrives before it was sent: more jitter than delay");
@@ -55,7 +56,7 @@ impl<'a> Detour<'a> {
         self.close()?;
         Cgroups::detect()?.make(&self.config.cgroup(), NAME, None)?;
         self.devices()?;
-        // Only one end of `wirefilter` can be a device; a hub stands for the other one.
+        // Only one end of `wirefilter` can be a tap device, so the other connects through a hub.
         let hub = self.hub().display().to_string();
         self.run(&["vde_switch", "--daemon", "--hub", "--tap", INTO, "--sock", &hub])?;
         let (ends, delay) = (format!("{hub}:tap://{BACK}"), format!("{delay_ms}+{jitter_ms}"));
@@ -65,7 +66,7 @@ impl<'a> Detour<'a> {
         batch(Some(&self.wan.namespace()), &rules.collect::<Vec<_>>().concat())
     }
 
-    /// Packets go straight again; those that are held back are lost. Harmless when none stands.
+    /// Restores direct routing, and drops the delayed packets. Idempotent.
     pub fn close(&self) -> Result<()> {
         let (ns, cgroups) = (self.wan.namespace(), Cgroups::detect()?);
         batch(Some(&ns), &format!("rule flush table {TABLE}\n"))?;
@@ -76,7 +77,7 @@ impl<'a> Detour<'a> {
         remove_tree(&self.hub())
     }
 
-    pub fn stands(&self) -> Result<bool> {
+    pub fn is_open(&self) -> Result<bool> {
         has_link(Some(&self.wan.namespace()), INTO)
     }
 
@@ -92,12 +93,12 @@ impl<'a> Detour<'a> {
                  route replace throw {a}.{b}.0.0/24 table {TABLE}\n"
             ),
         )?;
-        // Packets come back on another device than the one that leads to their sender.
+        // Diverted packets return on another device, so reverse-path filtering would drop them.
         let script = format!("cd /proc/sys/net/ipv4/conf; echo 0 | tee all/rp_filter {BACK}/rp_filter");
         self.run(&["sh", "-ec", &script])
     }
 
-    /// On the router, and where `down` and `leftovers` find what it leaves running.
+    /// Runs a command on the router, in a cgroup where `down` and `leftovers` find its daemons.
     fn run(&self, words: &[&str]) -> Result<()> {
         let (mut command, enter) = (Cgroups::detect()?.inside(&self.config.cgroup(), NAME), self.wan.enter());
         command.arg(enter.get_program()).args(enter.get_args()).args(words);

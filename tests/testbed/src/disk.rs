@@ -1,4 +1,4 @@
-//! What of a host survives a power cut: its folders on the machine and the files a fresh server has; starts nothing.
+//! A host's persistent state: its directories on the machine, and the initial files of a new server.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,10 @@ use crate::golden::Golden;
 use crate::registry::HUB_MIRROR_PORT;
 use crate::ssh::Ssh;
 
-/// The machine's folders of which every host has a copy-on-write version of its own, and their name in a host's state.
+/// The directories of which each host has a copy-on-write overlay, and their names in its state.
 pub const LAYERED: [(&str, &str); 3] =
     [("/etc", "etc"), ("/var/lib", "var-lib"), ("/usr/local", "usr-local")];
-/// Folders inside a host that are plain folders of its state: databases and engines do not like layers.
+/// The directories that are bind mounts, because databases and Docker do not work well on overlayfs.
 pub const BOUND: [(&str, &str); 6] = [
     ("/etc/docker", "etc-docker"),
     ("/etc/muster", "etc-muster"),
@@ -42,14 +42,14 @@ impl Disk {
         self.index_file().exists()
     }
 
-    /// Third octet of the host's address, fixed when its disk was made. Errors: no such disk.
+    /// The third octet of the host's address, assigned when its disk was created. Fails if there is no disk.
     pub fn index(&self) -> Result<u8> {
         let text = fs::read_to_string(self.index_file())
             .with_context(|| format!("no disk at {}", self.dir.display()))?;
         text.trim().parse().with_context(|| format!("{} is damaged", self.index_file().display()))
     }
 
-    /// Makes what is missing and keeps the rest: a half-made disk of an interrupted `up` is completed.
+    /// Creates the missing parts of the disk, so that an interrupted `up` can be repeated.
     pub fn make(&self, config: &Config, host: &str, index: u8) -> Result<()> {
         for (_, name) in LAYERED {
             fs::create_dir_all(self.dir.join(name).join("upper"))?;
@@ -77,7 +77,7 @@ impl Disk {
             }
         }
         self.write_fresh_server(config, host, index)?;
-        // Last: its presence says that the disk is complete.
+        // Written last, because it marks the disk as complete.
         fs::write(self.index_file(), format!("{index}\n")).context("writing the host's number")
     }
 
@@ -139,7 +139,7 @@ pub fn hosts_on_disk(config: &Config) -> Result<Vec<String>> {
     Ok(found.into_iter().map(|(_, name)| name).collect())
 }
 
-/// Like `rm -rf`: absent is fine.
+/// Like `rm -rf`: a missing path is not an error.
 pub fn remove_tree(path: &Path) -> Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

@@ -1,4 +1,4 @@
-//! Says whether this machine can run a testbed and what to install if not; changes nothing.
+//! Checks whether this machine can run a testbed, and reports what to install.
 
 use std::env;
 use std::fs;
@@ -26,15 +26,15 @@ const PROGRAMS: [(&str, &str); 15] = [
     ("unshare", "util-linux"),
 ];
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     pub what: String,
-    /// What to do about it; `None`: it is as it should be.
+    /// How to fix it, or `None` if the check passed.
     pub remedy: Option<String>,
 }
 
-/// Looks at everything a testbed needs. Ready when no finding has a remedy.
+/// Checks all requirements of a testbed.
 pub fn doctor(config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut check = |what: &str, good: bool, remedy: &str| {

@@ -21,7 +21,7 @@ pub const SCRATCH_INDEX: u8 = 254;
 const LOAD: Duration = Duration::from_secs(600);
 const READ: Duration = Duration::from_secs(120);
 
-/// What one archive holds: image names with the digest of their config, which names the content.
+/// The image names in an archive, each with the config digest that identifies its content.
 type Content = BTreeMap<String, String>;
 
 /// The store below the testbed's folder; there is one for each Docker version and image store.
@@ -85,7 +85,7 @@ impl Golden {
         for one in missing {
             scratch.docker(&["load", "-q", "-i", &one.archive.to_string_lossy()], LOAD)?;
         }
-        // Images that lost their name to a newer one.
+        // Remove the images whose tags moved to newer ones.
         scratch.docker(&["image", "prune", "-f"], LOAD).map(drop)
     }
 

@@ -1,4 +1,4 @@
-//! One emulated host: boot, power cut, stall, commands inside, its engine and its units. Knows nothing of other hosts.
+//! One emulated host: boot, power cut, freeze, commands, its Docker daemon and its units.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::cgroup::Cgroups;
 use crate::command::{Output, checked, poll, run};
 use crate::config::Config;
-use crate::control::{UnitState, UnitStatus, Verb, ask};
+use crate::control::{UnitState, UnitStatus, Verb, send_request};
 use crate::disk::{Disk, remove_tree};
 use crate::unit::plain_name;
 use crate::wan::{Wan, namespace_file};
@@ -27,7 +27,7 @@ const COMMAND_PATH: &str =
     "/usr/local/lib/muster:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const BOOT: Duration = Duration::from_secs(20);
 const ENGINE: Duration = Duration::from_secs(60);
-const GONE: Duration = Duration::from_secs(20);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(20);
 const CONTROL: Duration = Duration::from_secs(5);
 const COMMAND: Duration = Duration::from_secs(60);
 const UNIT_STOP: Duration = Duration::from_secs(120);
@@ -61,24 +61,24 @@ impl Host {
         &self.disk.dir
     }
 
-    /// Where the output of a unit goes; `docker` is the engine's.
+    /// The log file of a unit, such as `docker`.
     pub fn log_file(&self, unit: &str) -> PathBuf {
         self.disk.log_file(&plain_name(unit))
     }
 
-    /// Its engine's socket as seen from the machine. The path is the same after a reboot; it leads nowhere while off.
+    /// The path of its Docker socket on the machine. It is stable across reboots, and dangles while the host is off.
     pub fn docker_socket(&self) -> PathBuf {
         self.disk.docker_socket()
     }
 
-    /// Machine-wide id of its first process; `None`: it is off.
+    /// The machine-wide PID of its init process, or `None` if it is off.
     pub fn pid(&self) -> Option<i32> {
         let text = fs::read_to_string(self.disk.pid_file()).ok()?;
-        let (pid, birth) = text.trim().split_once(' ')?;
+        let (pid, start_time) = text.trim().split_once(' ')?;
         let pid = pid.parse().ok()?;
-        // Numbers are used again; births are not.
+        // PIDs are reused, so compare the start time too.
         let stat = stat_of(pid)?;
-        (stat.birth.to_string() == birth && stat.state != 'Z').then_some(pid)
+        (stat.start_time.to_string() == start_time && stat.state != 'Z').then_some(pid)
     }
 
     pub fn is_running(&self) -> bool {
@@ -89,7 +89,7 @@ impl Host {
         self.cgroups().is_ok_and(|cgroups| cgroups.is_frozen(&self.config.cgroup(), &self.name))
     }
 
-    /// Boots it and returns when its engine answers; harmless when it runs. Errors: it is paused, or does not come up.
+    /// Boots the host if it is off, and waits until Docker responds. Fails if it is paused or does not start.
     pub fn start(&self) -> Result<()> {
         if !self.is_running() {
             self.boot().with_context(|| format!("booting {}", self.name))?;
@@ -113,23 +113,23 @@ impl Host {
             if cgroups.is_frozen(&top, name) {
                 cgroups.freeze(&top, name, false)?;
             }
-            poll(GONE, || (!self.is_running()).then_some(()))
+            poll(CLEANUP_TIMEOUT, || (!self.is_running()).then_some(()))
                 .with_context(|| format!("{name} does not die"))?;
         }
-        // Commands that were sent in from outside, and whatever an interrupted boot left.
-        cgroups.end(&path, GONE)?;
+        // Kill the commands that were started from outside, and the remains of an interrupted boot.
+        cgroups.end(&path, CLEANUP_TIMEOUT)?;
         wan.detach(&self.namespace(), self.index)?;
         if wan.exists() {
             wan.stall(self.address(), false)?;
         }
         for file in [self.disk.pid_file(), self.disk.control_socket(), self.docker_socket()] {
-            // Absent when it was off.
+            // The file is missing if the host was already off.
             let _ = fs::remove_file(file);
         }
         Ok(())
     }
 
-    /// Stalls the whole machine, as a hypervisor does: nothing runs, nothing is answered, what is sent to it is lost.
+    /// Freezes the host, as a hypervisor can: its processes stop, and its packets are dropped.
     pub fn pause(&self) -> Result<()> {
         self.require_running()?;
         Wan::new(&self.config).stall(self.address(), true)?;
@@ -142,20 +142,19 @@ impl Host {
         Wan::new(&self.config).stall(self.address(), false)
     }
 
-    /// Another MTU on its uplink, both ends.
+    /// Sets the MTU on both ends of its uplink.
     pub fn mtu(&self, mtu: u32) -> Result<()> {
         self.require_running()?;
         Wan::new(&self.config).mtu(&self.namespace(), self.index, mtu)
     }
 
-    /// Gives it this address of its /24 instead of the one that it has, until its next boot. Network faults still mean
-    /// `address()`.
+    /// Changes its address within its /24 until the next boot. Network faults still apply to `address()`.
     pub fn readdress(&self, address: Ipv4Addr) -> Result<()> {
         self.require_running()?;
         Wan::new(&self.config).readdress(&self.namespace(), self.index, address)
     }
 
-    /// A command that will run inside as its root, with a clean environment. The caller decides about streams and end.
+    /// Builds a command that runs on the host as root, with a clean environment.
     pub fn command<S: AsRef<str>>(&self, words: &[S]) -> Result<Command> {
         let pid = self.require_running()?;
         if self.has_own_kernel() {
@@ -179,7 +178,7 @@ impl Host {
         Ok(command)
     }
 
-    /// Runs a command inside, for at most 60 s. Errors: the host is off, or no end in time; a failing exit is none.
+    /// Runs a command on the host. Fails if the host is off or after 60 s, but not for a failing exit status.
     pub fn exec<S: AsRef<str>>(&self, words: &[S]) -> Result<Output> {
         self.exec_within(words, COMMAND)
     }
@@ -188,7 +187,7 @@ impl Host {
         run(&mut self.command(words)?, "", deadline)
     }
 
-    /// Starts a command inside that goes on; its output is appended to `log/<log>.log`. It dies with the host, not with the caller.
+    /// Starts a background command that appends to `log/<log>.log`. It outlives the caller, and ends with the host.
     pub fn spawn<S: AsRef<str>>(&self, words: &[S], log: &str) -> Result<Child> {
         let file = fs::OpenOptions::new().create(true).append(true).open(self.disk.log_file(log))?;
         let mut command = self.command(words)?;
@@ -196,7 +195,7 @@ impl Host {
         command.spawn().context("starting a command inside")
     }
 
-    /// The `docker` client, from the machine, against its engine.
+    /// Builds a `docker` command that runs on the machine and connects to the host's daemon.
     pub fn docker_command<S: AsRef<str>>(&self, arguments: &[S]) -> Command {
         let mut command = Command::new("docker");
         command.arg("-H").arg(format!("unix://{}", self.docker_socket().display()));
@@ -209,7 +208,7 @@ impl Host {
         checked(&mut self.docker_command(arguments), "", deadline)
     }
 
-    /// Freezes only the engine (dockerd and its containerd); containers go on.
+    /// Freezes dockerd and containerd. Containers keep running.
     pub fn engine_pause(&self) -> Result<()> {
         // Safety of this order: dockerd first, else it would see containerd hang and act on it.
         self.signal_engine(["dockerd", "containerd"], Signal::STOP)
@@ -219,24 +218,24 @@ impl Host {
         self.signal_engine(["containerd", "dockerd"], Signal::CONT)
     }
 
-    /// Kills only the engine; it stays dead until `engine_start`. Containers go on.
+    /// Kills Docker, which stays down until `engine_start`. Containers keep running.
     pub fn engine_kill(&self) -> Result<()> {
-        self.ask(Verb::KillAndHold, "docker")?;
+        self.send_request(Verb::KillAndHold, "docker")?;
         self.wait_for_unit("docker", UNIT_STOP, |unit| unit.state == UnitState::Off)
     }
 
-    /// Starts the engine and returns when it answers; harmless when it runs.
+    /// Starts Docker if necessary, and waits until it responds.
     pub fn engine_start(&self) -> Result<()> {
         if self.has_own_kernel() {
             return self.unit_start("docker");
         }
-        self.ask(Verb::Start, "docker")?;
+        self.send_request(Verb::Start, "docker")?;
         self.wait_for_engine()
     }
 
     /// All units, by name.
     pub fn units(&self) -> Result<Vec<UnitStatus>> {
-        self.ask(Verb::Status, "")
+        self.send_request(Verb::Status, "")
     }
 
     pub fn unit_status(&self, unit: &str) -> Result<UnitStatus> {
@@ -251,7 +250,7 @@ impl Host {
             return checked(&mut self.command(&["systemctl", "start", unit])?, "", ENGINE).map(drop);
         }
         let before = self.unit_status(unit)?.starts;
-        self.ask(Verb::Start, unit)?;
+        self.send_request(Verb::Start, unit)?;
         let failed = |unit: &UnitStatus| unit.state == UnitState::Resting && unit.starts > before;
         let decided =
             |unit: &UnitStatus| matches!(unit.state, UnitState::Up | UnitState::Off) || failed(unit);
@@ -261,24 +260,24 @@ impl Host {
         Ok(())
     }
 
-    /// Stops a unit and waits for its end.
+    /// Stops a unit, and waits until it has exited.
     pub fn unit_stop(&self, unit: &str) -> Result<()> {
-        self.ask(Verb::Stop, unit)?;
+        self.send_request(Verb::Stop, unit)?;
         self.wait_for_unit(unit, UNIT_STOP, |unit| unit.state == UnitState::Off)
     }
 
     pub fn unit_restart(&self, unit: &str) -> Result<()> {
         let before = self.unit_status(unit)?.starts;
-        self.ask(Verb::Restart, unit)?;
+        self.send_request(Verb::Restart, unit)?;
         self.wait_for_unit(unit, UNIT_STOP, |unit| unit.state == UnitState::Up && unit.starts > before)
     }
 
     /// SIGKILL of a unit's main process; its Restart= decides what follows.
     pub fn unit_kill(&self, unit: &str) -> Result<()> {
-        self.ask(Verb::Kill, unit).map(drop)
+        self.send_request(Verb::Kill, unit).map(drop)
     }
 
-    /// Waits until the engine answers a ping.
+    /// Waits until Docker responds to a ping.
     pub fn wait_for_engine(&self) -> Result<()> {
         let socket = self.docker_socket();
         let answered =
@@ -302,8 +301,9 @@ impl Host {
     /// Removes its disk; only for a host that is off.
     pub(crate) fn discard(&self) -> Result<()> {
         ensure!(!self.is_running(), "{} still runs", self.name);
-        // The kernel lets go of a dead host's mounts a moment after its last process.
-        poll(GONE, || remove_tree(&self.disk.dir).ok()).map_or_else(|| remove_tree(&self.disk.dir), Ok)
+        // The kernel releases a host's mounts shortly after its last process exits.
+        poll(CLEANUP_TIMEOUT, || remove_tree(&self.disk.dir).ok())
+            .map_or_else(|| remove_tree(&self.disk.dir), Ok)
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -346,7 +346,7 @@ impl Host {
     }
 
     fn boot(&self) -> Result<()> {
-        // What a cut-off boot or kill left must be gone before the same names are used again.
+        // Clean up after an interrupted boot or kill, before the same names are reused.
         self.kill()?;
         self.disk.make(&self.config, &self.name, self.index)?;
         self.disk.flavor()?.docker.provide(&self.config)?;
@@ -376,7 +376,7 @@ impl Host {
         ]);
         command.arg(self.config.init_program()?).args(["init", &self.name]);
         ensure!(command.status().context("starting the first process")?.success(), "setsid failed");
-        let up = poll(BOOT, || self.ask(Verb::Status, "").ok());
+        let up = poll(BOOT, || self.send_request(Verb::Status, "").ok());
         ensure!(up.is_some(), "its supervisor does not come up; {}", self.tail("init"));
         Ok(())
     }
@@ -409,9 +409,9 @@ impl Host {
         self.cgroups().map(|cgroups| cgroups.processes(&path)).unwrap_or_default()
     }
 
-    fn ask(&self, verb: Verb, unit: &str) -> Result<Vec<UnitStatus>> {
+    fn send_request(&self, verb: Verb, unit: &str) -> Result<Vec<UnitStatus>> {
         self.require_running()?;
-        ask(&self.disk.control_socket(), verb, &plain_name(unit), CONTROL)
+        send_request(&self.disk.control_socket(), verb, &plain_name(unit), CONTROL)
             .with_context(|| format!("asking {}", self.name))
     }
 
@@ -455,12 +455,12 @@ impl Host {
     }
 }
 
-/// What /proc/PID/stat says.
+/// Fields of /proc/PID/stat.
 pub struct Stat {
     pub name: String,
     pub state: char,
-    /// In clock ticks since the machine booted: with the number it names a process for ever.
-    pub birth: u64,
+    /// The start time, in clock ticks since boot. Together with the PID it identifies a process.
+    pub start_time: u64,
 }
 
 pub fn stat_of(pid: i32) -> Option<Stat> {
@@ -471,7 +471,7 @@ pub fn stat_of(pid: i32) -> Option<Stat> {
     Some(Stat {
         name: name.to_owned(),
         state: fields.first()?.chars().next()?,
-        birth: fields.get(19)?.parse().ok()?,
+        start_time: fields.get(19)?.parse().ok()?,
     })
 }
 

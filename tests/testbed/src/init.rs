@@ -18,9 +18,9 @@ use crate::ssh::create_accounts;
 use crate::supervisor::Supervisor;
 use crate::unit_files;
 
-/// Where the units of Muster expect its programs.
+/// Where Muster's units expect the binaries.
 const PROGRAMS: &str = "/usr/local/lib/muster";
-/// The machine's folder of programs, inside; `PROGRAMS` links into it, so that a new build is seen at once.
+/// The mount point of the machine's binaries. `PROGRAMS` links into it, so that hosts see a new build immediately.
 const PROGRAMS_OF_MACHINE: &str = "/usr/local/lib/muster-machine";
 const CACHE_OF_MACHINE: &str = "/usr/local/lib/muster-cache";
 /// Linked even before they are built.
@@ -34,15 +34,15 @@ const SYSTEMD_TOOLS: [&str; 2] = ["/usr/local/bin/systemctl", "/usr/local/bin/sy
 pub fn init(config: &Config, name: &str) -> Result<()> {
     ensure!(std::process::id() == 1, "init runs only as the first process of a host; use `testbed start`");
     let disk = Disk::new(config, name);
-    // Safety of this order: /proc still is the machine's, so it tells our number there.
+    // Must precede the mounts: /proc is still the machine's, so it shows the machine-wide PID.
     let pid = fs::read_link("/proc/self").context("reading our own number")?;
     let pid: i32 = pid.to_string_lossy().parse().context("reading our own number")?;
-    let birth = stat_of(pid).context("reading our own birth")?.birth;
-    // Whole or not at all: the starter may read it at any moment.
+    let start_time = stat_of(pid).context("reading our own birth")?.start_time;
+    // Written atomically, because the starting process may read it at any time.
     let draft = disk.dir.join("init.pid.new");
-    fs::write(&draft, format!("{pid} {birth}\n"))?;
+    fs::write(&draft, format!("{pid} {start_time}\n"))?;
     fs::rename(&draft, disk.pid_file())?;
-    show_inside(&disk, pid)?;
+    link_into_host(&disk, pid)?;
     let flavor = disk.flavor()?;
     let shipped = if flavor.empty { Vec::new() } else { read_units(&config.unit_dir)? };
     mount_all(config, &disk, flavor).context("mounting")?;
@@ -66,8 +66,8 @@ pub fn init(config: &Config, name: &str) -> Result<()> {
     Supervisor::new(disk, (HOST_MARK.to_owned(), format!("{}/{name}", config.prefix)), requests).run()
 }
 
-/// Paths on the machine that stay the same from boot to boot and lead into the host.
-fn show_inside(disk: &Disk, pid: i32) -> Result<()> {
+/// Creates links into the host, at paths on the machine that are stable across reboots.
+fn link_into_host(disk: &Disk, pid: i32) -> Result<()> {
     for (link, inside) in [(disk.docker_socket(), "root/run/docker.sock"), (disk.dir.join("root"), "root")] {
         // From an earlier boot.
         let _ = fs::remove_file(&link);
@@ -87,7 +87,7 @@ fn read_units(dir: &Path) -> Result<Vec<(String, String)>> {
 
 fn mount_all(config: &Config, disk: &Disk, flavor: Flavor) -> Result<()> {
     let own_binary = std::env::current_exe().context("finding the running binary")?;
-    forget_mounts_of_machine()?;
+    detach_inherited_mounts()?;
     fresh_tmpfs("/run", 0o755)?;
     mount_kernel_filesystems()?;
     for (target, name) in LAYERED {
@@ -127,15 +127,15 @@ fn mount_all(config: &Config, disk: &Disk, flavor: Flavor) -> Result<()> {
     fresh_tmpfs("/dev/shm", 0o1777)
 }
 
-/// Engines of the machine and other testbeds have mounts that this namespace copied. Kept here, they would stay busy
-/// after their owners removed them.
-fn forget_mounts_of_machine() -> Result<()> {
+/// Unmounts what this namespace inherited from the machine's Docker and from other testbeds. Those mounts would otherwise
+/// stay busy after their owners remove them.
+fn detach_inherited_mounts() -> Result<()> {
     let table = fs::read_to_string("/proc/self/mountinfo").context("reading the mount table")?;
     let mounts: Vec<(&str, &str)> = table.lines().filter_map(point_and_kind).collect();
     for (point, kind) in mounts.into_iter().rev() {
         let below = ["/run/", "/var/run/", "/var/lib/docker/"].iter().any(|dir| point.starts_with(dir));
         if below || (matches!(kind, "overlay" | "nsfs") && point != "/") {
-            // Gone with its parent already, perhaps.
+            // It may have been detached with its parent.
             let _ = unmount(point, UnmountFlags::DETACH);
         }
     }
@@ -147,7 +147,7 @@ fn point_and_kind(line: &str) -> Option<(&str, &str)> {
     Some((place.split(' ').nth(4)?, kind.split(' ').next()?))
 }
 
-/// A new sysfs shows the host's own links, and hides what is mounted below the old one: that is carried over.
+/// Mounts /proc and a new sysfs, which shows the host's own interfaces. Carries over the mounts that this would hide.
 fn mount_kernel_filesystems() -> Result<()> {
     let none = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     mount("proc", "/proc", "proc", none, None::<&std::ffi::CStr>).context("proc")?;

@@ -1,4 +1,4 @@
-//! Finds everything of a testbed that exists on the machine; removes nothing.
+//! Lists a testbed's resources that exist on the machine.
 
 use std::fs;
 use std::process::Command;
@@ -14,7 +14,7 @@ use crate::wan::Wan;
 
 const LIST: Duration = Duration::from_secs(15);
 
-/// One thing that exists, and the command that shows it.
+/// A resource that still exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leftover {
     pub kind: &'static str,
@@ -28,7 +28,7 @@ pub fn leftovers(config: &Config) -> Result<Vec<Leftover>> {
     let mut found = Vec::new();
     let mut add = |kind, what: String, shown_by: String| {
         let one = Leftover { kind, what, shown_by };
-        // A route has both our link and our addresses.
+        // A route can match both the link and the address range.
         if !found.contains(&one) {
             found.push(one);
         }
@@ -56,7 +56,7 @@ pub fn leftovers(config: &Config) -> Result<Vec<Leftover>> {
     Ok(found)
 }
 
-/// What a program lists: a line belongs to us if it has our word.
+/// Each resource type, the command that lists it, and the text that identifies this testbed's lines.
 fn by_command(config: &Config) -> [(&'static str, &'static str, String); 4] {
     let link = Wan::new(config).root_link();
     let [a, b] = config.net;

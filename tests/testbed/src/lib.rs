@@ -1,4 +1,4 @@
-//! Emulated VPS hosts on one machine, each with its own Docker Engine: their whole life, from boot to power cut, and nothing of Muster itself.
+//! Emulates VPS hosts on one machine, each with its own Docker Engine. Independent of Muster's crates.
 //!
 //! A host is a set of kernel namespaces (network, mount, process, name, IPC) and a cgroup, with its engine at the usual
 //! paths inside. Each host has its own public /24 behind a router namespace, as rented servers at different providers

@@ -1,4 +1,4 @@
-//! The `testbed` command: each verb is one call into the library; it decides only what is printed and the exit status.
+//! The `testbed` command, a thin wrapper around the library.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use muster_testbed::{
     BadLinks, Builder, Config, Host, Testbed, UnitState, doctor, init, leftovers, systemctl, systemd_run,
 };
 
-/// As `systemctl status` of a unit that does not run.
+/// The exit code of `systemctl status` for an inactive unit.
 const NOT_RUNNING: u8 = 3;
 const DEFAULT_HOSTS: usize = 3;
 
@@ -29,7 +29,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Make and boot hosts (default: all of MUSTER_TB_HOSTNAMES, or 3)
+    /// Create and boot hosts (default: all of MUSTER_TB_HOSTNAMES, or 3)
     Up {
         count: Option<usize>,
     },
@@ -42,60 +42,60 @@ enum Verb {
         #[arg(long)]
         all: bool,
     },
-    /// One line per host, and the standing faults
+    /// Show the hosts and the active faults
     Status,
     /// Cut a host's power; its disk survives
     Kill {
         host: String,
     },
-    /// Boot it again: same address, same disk
+    /// Boot a host again, with the same address and disk
     Start {
         host: String,
     },
-    /// Stall a whole host, as a hypervisor does
+    /// Freeze a host, as a hypervisor can
     Pause {
         host: String,
     },
     Resume {
         host: String,
     },
-    /// Freeze only the engine of a host
+    /// Freeze a host's Docker daemon
     EnginePause {
         host: String,
     },
     EngineResume {
         host: String,
     },
-    /// Kill only the engine; containers go on
+    /// Kill a host's Docker daemon; containers keep running
     EngineKill {
         host: String,
     },
     EngineStart {
         host: String,
     },
-    /// Cut a host off from everybody, or from one other host
+    /// Partition a host from the network, or from one other host
     Partition {
         host: String,
         other: Option<String>,
-        /// Lose only what HOST sends to OTHER
+        /// Drop only the packets from HOST to OTHER
         #[arg(long, requires = "other")]
         oneway: bool,
     },
     /// End all partitions, filters and bad links
     Heal,
-    /// Lose packets that match an nftables expression, e.g. `filter meta l4proto udp`
+    /// Drop packets that match an nftables expression, e.g. `filter meta l4proto udp`
     Filter {
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         expression: Vec<String>,
     },
     /// Delay, reorder and duplicate packets between the hosts, e.g. `bad-links 75 50 5`
     BadLinks {
-        /// Of each packet, on average
+        /// Mean delay of a packet, in milliseconds
         delay_ms: u32,
-        /// Up to so much more or less
+        /// Maximum deviation from the mean delay, in milliseconds
         #[arg(default_value_t = 0)]
         jitter_ms: u32,
-        /// So many of a hundred arrive once more
+        /// Percentage of packets to duplicate
         #[arg(default_value_t = 0)]
         duplicate_percent: u8,
     },
@@ -104,19 +104,19 @@ enum Verb {
         host: String,
         mtu: u32,
     },
-    /// Run a command inside, as its root
+    /// Run a command on a host as root
     Exec {
         host: String,
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<String>,
     },
-    /// The docker client against a host's engine
+    /// Run the docker client against a host's daemon
     Docker {
         host: String,
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Put images into the store that hosts made later share
+    /// Add images to the store that new hosts share
     Seed {
         #[arg(required = true)]
         archives: Vec<PathBuf>,
@@ -144,9 +144,9 @@ enum Verb {
         action: Action,
         name: Option<String>,
     },
-    /// List everything of ours that exists on this machine; exit 1 if there is any
+    /// List the testbed's resources on this machine; exit 1 if there are any
     Leftovers,
-    /// Say what this machine lacks
+    /// Check this machine's requirements
     Doctor,
     #[command(hide = true)]
     Init {
@@ -262,7 +262,7 @@ fn hub_mirror(testbed: &Testbed, bases: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Becomes the command, so that its streams and exit status are the caller's.
+/// Replaces this process with the command, which inherits its streams.
 fn replace(mut command: Command) -> Result<ExitCode> {
     let error = command.exec();
     Err(error).context("running it")

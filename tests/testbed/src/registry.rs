@@ -100,7 +100,7 @@ impl Registry {
         pushed.map(|_| full)
     }
 
-    /// No host can have this name: it has a dot.
+    /// The registry's name. The dot prevents a collision with a host name.
     fn name(&self) -> String {
         format!("registry.{}", self.address.port())
     }

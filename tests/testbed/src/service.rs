@@ -1,4 +1,4 @@
-//! One unit at work: when its process is started, stopped and started again, as systemd would; knows no other unit.
+//! Starts, stops and restarts the process of one unit, as systemd would.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -16,19 +16,19 @@ use crate::command::run;
 use crate::control::{UnitState, UnitStatus};
 use crate::unit::{Directories, Exec, Restart, Unit, parse_environment_lines};
 
-/// As systemd gives it to services; units that want more say so.
+/// The `PATH` that systemd gives to services.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const NOTIFY_DIR: &str = "/run/testbed";
 const LOG_BYTES_MAX: u64 = 16 << 20;
 const PRE_DEADLINE: Duration = Duration::from_secs(90);
-/// SIGHUP, SIGINT, SIGPIPE and SIGTERM: an end that systemd calls clean.
+/// SIGHUP, SIGINT, SIGPIPE and SIGTERM, which systemd treats as a clean exit.
 const CLEAN_SIGNALS: [i32; 4] = [1, 2, 13, 15];
 
 /// A unit and its process.
 pub struct Service {
     unit: Unit,
     log: PathBuf,
-    /// Put into the environment of each process, so that leftovers can be told.
+    /// An environment variable of each process, which identifies leftovers.
     mark: (String, String),
     state: State,
     detail: String,
@@ -79,7 +79,7 @@ impl Service {
         matches!(self.state, State::Queued)
     }
 
-    /// Whether units that come after it may start: it is up, or is not going to be.
+    /// Whether units ordered after it may start: it is neither queued nor starting.
     pub fn is_settled(&self) -> bool {
         !matches!(self.state, State::Queued | State::Up { ready: false, .. })
     }
@@ -106,7 +106,7 @@ impl Service {
         }
     }
 
-    /// Asks for it to run. An unmet condition leaves it off and says so; that is no error, as in systemd.
+    /// Requests a start. As in systemd, an unmet condition leaves the unit off and is not an error.
     pub fn start(&mut self) {
         match self.state {
             State::Off | State::Resting { .. } => self.queue(),
@@ -117,7 +117,7 @@ impl Service {
         }
     }
 
-    /// Asks for it to end; with `again` it is started once it ended.
+    /// Requests a stop, or with `again` a restart.
     pub fn stop(&mut self, again: bool, now: Instant) {
         match self.state {
             State::Up { pid, .. } | State::Stopping { pid, .. } => {
@@ -134,7 +134,7 @@ impl Service {
         }
     }
 
-    /// SIGKILL of the main process; with `hold` it is not started again by itself. Errors: there is no process.
+    /// Sends SIGKILL to the main process, and fails if there is none. `hold` prevents an automatic restart.
     pub fn kill(&mut self, hold: bool) -> Result<()> {
         let pid = self.pid().with_context(|| format!("{} has no process", self.unit.name))?;
         kill_process(pid, Signal::KILL).context("killing")?;
@@ -144,7 +144,7 @@ impl Service {
         Ok(())
     }
 
-    /// Starts its process; called when everything it comes after is settled.
+    /// Starts the process. Called once all units in After= have settled.
     pub fn launch(&mut self, now: Instant) {
         if let Some(limit) = self.unit.start_limit {
             self.recent.retain(|start| now.duration_since(*start) < limit.interval);
@@ -164,10 +164,10 @@ impl Service {
         }
     }
 
-    /// Its main process ended.
+    /// Handles the exit of the main process.
     pub fn exited(&mut self, status: ExitStatus, now: Instant) {
         if let (Some(pid), false) = (self.pid(), self.unit.kill_main_only) {
-            // What it forked goes with it, as with KillMode=control-group.
+            // Kill its children too, as KillMode=control-group does.
             let _ = kill_process_group(pid, Signal::KILL);
         }
         let how = status.to_string();
@@ -186,10 +186,10 @@ impl Service {
         self.ended(clean, how, now);
     }
 
-    /// Lets time pass: readiness, restarts that are due, stops that took too long.
+    /// Handles readiness notifications, due restarts and stop timeouts.
     pub fn tick(&mut self, now: Instant) {
         match self.state {
-            State::Up { pid, ready: false } if self.says_ready() => {
+            State::Up { pid, ready: false } if self.signalled_ready() => {
                 self.state = State::Up { pid, ready: true }
             }
             State::Resting { until } if now >= until => self.queue(),
@@ -242,7 +242,7 @@ impl Service {
         self.detail = detail;
         if !self.unit.runtime_preserved {
             for name in &self.unit.runtime.names {
-                // Absent is as good as removed.
+                // The directory may not exist.
                 let _ = fs::remove_dir_all(Path::new("/run").join(name));
             }
         }
@@ -257,7 +257,7 @@ impl Service {
         };
     }
 
-    fn says_ready(&self) -> bool {
+    fn signalled_ready(&self) -> bool {
         let mut message = [0; 4096];
         let Some(socket) = &self.notify else { return false };
         while let Ok(length) = socket.recv(&mut message) {
@@ -285,11 +285,11 @@ impl Service {
             );
         }
         let program = &self.unit.start.words[0];
-        // As with Type=exec: said at once, and not by a process that ends with 127.
+        // As with Type=exec, a missing executable fails the start instead of causing exit code 127.
         ensure!(Path::new(program).exists(), "{program} does not exist");
         let mut command = self.command(&self.unit.start, &environment);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
-        // No other thread of the supervisor makes files, so its own mask may change for a moment.
+        // No other thread of the supervisor creates files, so its umask can change briefly.
         let before = umask(Mode::from_bits_truncate(self.unit.umask));
         let spawned = command.spawn();
         umask(before);

@@ -1,4 +1,4 @@
-//! Pid 1 of a host: starts units in their order, reaps every process, and answers the control socket. No unit is special to it.
+//! A host's PID 1: starts units in order, reaps processes, and serves the control socket.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
@@ -14,8 +14,8 @@ use crate::disk::Disk;
 use crate::service::Service;
 use crate::unit_files;
 
-/// Ends of processes are noticed this late at most. Everything happens in one thread: a second one that waits for
-/// children would take them away from the standard library while it starts a program.
+/// The poll interval for process exits. There is no reaper thread, because it would race with the standard library, which
+/// waits for a child that fails to start.
 const ROUND: Duration = Duration::from_millis(20);
 
 /// All units of a host.
@@ -49,7 +49,7 @@ impl Supervisor {
                 Ok((request, answer)) => {
                     let result = self.serve(&request);
                     self.advance(Instant::now());
-                    // The caller may have given up waiting.
+                    // The client may have timed out.
                     let _ = answer.send(result.map(|()| self.status()));
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -118,7 +118,7 @@ impl Supervisor {
         self.services.values().map(Service::status).collect()
     }
 
-    /// Orphans of the whole host end up here, too; they only need to be waited for.
+    /// Reaps exited processes, including the host's orphans.
     fn reap(&mut self) {
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
             let status = ExitStatus::from_raw(status.as_raw());
@@ -142,7 +142,7 @@ impl Supervisor {
         }
     }
 
-    /// Targets and units that do not exist here hold nobody up.
+    /// Whether all units in After= have settled. Targets and unknown units are ignored.
     fn may_launch(&self, service: &Service) -> bool {
         service.after().iter().all(|name| self.services.get(name).is_none_or(Service::is_settled))
     }

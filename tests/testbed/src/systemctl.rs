@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Parser, ValueEnum};
 
 use crate::command::poll;
-use crate::control::{INSIDE_SOCKET, UnitState, UnitStatus, Verb, ask};
+use crate::control::{INSIDE_SOCKET, UnitState, UnitStatus, Verb, send_request};
 use crate::unit::plain_name;
 use crate::unit_files;
 
@@ -215,5 +215,5 @@ fn status_of(name: &str) -> Result<Option<UnitStatus>> {
 }
 
 fn request(verb: Verb, unit: &str) -> Result<Vec<UnitStatus>> {
-    ask(Path::new(INSIDE_SOCKET), verb, unit, CONTROL)
+    send_request(Path::new(INSIDE_SOCKET), verb, unit, CONTROL)
 }

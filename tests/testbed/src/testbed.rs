@@ -1,4 +1,4 @@
-//! All hosts of one machine and the internet between them; decides order and what runs side by side.
+//! All hosts of a testbed, and the network between them.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -24,7 +24,7 @@ use crate::ssh::Ssh;
 use crate::wan::{Wan, delete_namespace};
 
 const LOAD: Duration = Duration::from_secs(600);
-const GONE: Duration = Duration::from_secs(20);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The cgroup of the operator's machine. No host can have this name: it has a dot.
 const WORKSTATION: &str = "operator.workstation";
 
@@ -34,7 +34,7 @@ pub struct Testbed {
 }
 
 impl Testbed {
-    /// The testbed that the environment names. Errors: an unusable variable, or not root.
+    /// The testbed that the environment configures. Fails for an invalid variable, or without root.
     pub fn from_env() -> Result<Self> {
         Self::new(Config::from_env()?)
     }
@@ -48,7 +48,7 @@ impl Testbed {
         &self.config
     }
 
-    /// Makes and boots the first `count` hosts; harmless for those that run. Returns them when all engines answer.
+    /// Creates and boots the first `count` hosts, and waits until Docker responds on each. Idempotent.
     pub fn up(&self, count: usize) -> Result<Vec<Host>> {
         let _lock = self.lock()?;
         ensure!(count >= 1, "at least one host");
@@ -58,7 +58,7 @@ impl Testbed {
         for name in names {
             hosts.push(self.make(&name)?);
         }
-        at_once(&hosts, Host::start)?;
+        in_parallel(&hosts, Host::start)?;
         Ok(hosts)
     }
 
@@ -67,13 +67,13 @@ impl Testbed {
         let host = self.host(name)?;
         let lock = self.lock()?;
         self.wan().up()?;
-        // Several hosts may boot side by side.
+        // Hosts can boot concurrently.
         drop(lock);
         host.start()
     }
 
-    /// Ends everything and empties the testbed's folder: disks and whatever scenarios put there (kept with `keep`), the
-    /// golden store only with `all`. Harmless when down.
+    /// Stops everything, and empties the testbed's directory. `keep` preserves the disks and the scenarios' files. The
+    /// golden store is removed only with `all`. Idempotent.
     pub fn down(&self, keep: bool, all: bool) -> Result<()> {
         if !self.config.dir.exists() && !self.wan().exists() && !self.any_cgroup()? {
             return Ok(());
@@ -81,21 +81,21 @@ impl Testbed {
         let lock = self.lock()?;
         let mut hosts = self.hosts()?;
         hosts.push(self.scratch());
-        at_once(&hosts, Host::kill)?;
-        self.end_the_rest()?;
+        in_parallel(&hosts, Host::kill)?;
+        self.remove_orphans()?;
         self.wan().down()?;
         if all {
             remove_tree(&self.config.dir.join("golden"))?;
         }
         if !keep {
-            at_once(&hosts, Host::discard)?;
+            in_parallel(&hosts, Host::discard)?;
             self.clear()?;
         }
         drop(lock);
         Ok(())
     }
 
-    /// Takes one host away for good, with its disk.
+    /// Removes a host and its disk.
     pub fn remove(&self, host: &Host) -> Result<()> {
         let _lock = self.lock()?;
         host.kill()?;
@@ -107,7 +107,7 @@ impl Testbed {
         hosts_on_disk(&self.config)?.iter().map(|name| self.host(name)).collect()
     }
 
-    /// Errors: no host of that name was made.
+    /// Fails if the host does not exist.
     pub fn host(&self, name: &str) -> Result<Host> {
         ensure!(is_hostname(name), "{name}: not the name of a host");
         let index = Disk::new(&self.config, name).index().with_context(|| format!("no host {name}"))?;
@@ -147,29 +147,29 @@ impl Testbed {
         self.registry(HUB_MIRROR_PORT, None)
     }
 
-    /// Cuts a host off from everybody, this machine included. `exec` and the engine's socket still work.
+    /// Partitions a host from all others and from this machine. `exec` and its Docker socket still work.
     pub fn isolate(&self, host: &Host) -> Result<()> {
         self.wan().isolate(host.address())
     }
 
-    /// Cuts two hosts off from each other.
+    /// Partitions two hosts from each other.
     pub fn partition(&self, one: &Host, other: &Host) -> Result<()> {
         self.partition_oneway(one, other)?;
         self.partition_oneway(other, one)
     }
 
-    /// Loses what `from` sends to `to`; the other direction works.
+    /// Drops the packets from `from` to `to`, but not the reverse.
     pub fn partition_oneway(&self, from: &Host, to: &Host) -> Result<()> {
         ensure!(from.name() != to.name(), "{} cannot be cut off from itself", from.name());
         self.wan().cut(from.address(), to.address())
     }
 
-    /// Loses every packet between hosts that matches an nftables expression, until `heal`.
+    /// Drops every packet between hosts that matches an nftables expression, until `heal`.
     pub fn filter(&self, expression: &str) -> Result<()> {
         self.wan().filter(expression)
     }
 
-    /// Delays, reorders and duplicates packets between the hosts that there are, until `heal`.
+    /// Delays, reorders and duplicates packets between the existing hosts, until `heal`.
     pub fn bad_links(&self, links: BadLinks) -> Result<()> {
         let hosts: Vec<u8> = self.hosts()?.iter().map(Host::index).collect();
         Detour::new(&self.config).open(links, &hosts)
@@ -181,14 +181,14 @@ impl Testbed {
         Detour::new(&self.config).close()
     }
 
-    /// Standing faults of the network, one line each.
+    /// The active network faults, one per line.
     pub fn faults(&self) -> Result<Vec<String>> {
         let mut faults = self.wan().faults()?;
-        faults.extend(Detour::new(&self.config).stands()?.then(|| "bad links".to_owned()));
+        faults.extend(Detour::new(&self.config).is_open()?.then(|| "bad links".to_owned()));
         Ok(faults)
     }
 
-    /// Loads an image archive into every running host, one after the other: engines share the disk.
+    /// Loads an image archive into every running host, sequentially because they share one disk.
     pub fn load(&self, archive: &Path) -> Result<()> {
         for host in self.hosts()?.iter().filter(|host| host.is_running()) {
             host.docker(&["load", "-q", "-i", &archive.to_string_lossy()], LOAD)?;
@@ -215,7 +215,7 @@ impl Testbed {
         scratch.discard()?;
         if self.hosts()?.is_empty() {
             self.wan().down()?;
-            Cgroups::detect()?.remove(&self.config.cgroup(), GONE)?;
+            Cgroups::detect()?.remove(&self.config.cgroup(), CLEANUP_TIMEOUT)?;
             golden.prune()?;
         }
         stored.map(|()| true)
@@ -235,16 +235,16 @@ impl Testbed {
         self.host(name)
     }
 
-    /// Never listed by `hosts`: no host can have a name with a dot.
+    /// The host that builds the golden store. `hosts` omits it, because its name contains a dot.
     fn scratch(&self) -> Host {
         let mut config = Config::clone(&self.config);
         (config.flavor.empty, config.flavor.own_disks) = (false, false);
         Host::new(Arc::new(config), SCRATCH, SCRATCH_INDEX)
     }
 
-    /// What hosts without a disk left behind: state may have been removed by hand.
-    fn end_the_rest(&self) -> Result<()> {
-        Cgroups::detect()?.end(&self.config.cgroup(), GONE)?;
+    /// Removes the processes and namespaces of hosts without a disk, whose state may have been deleted manually.
+    fn remove_orphans(&self) -> Result<()> {
+        Cgroups::detect()?.end(&self.config.cgroup(), CLEANUP_TIMEOUT)?;
         let start = format!("{}-", self.config.prefix);
         for entry in fs::read_dir("/run/netns").into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -263,12 +263,12 @@ impl Testbed {
         Wan::new(&self.config)
     }
 
-    /// Held by whatever makes or removes hosts; a second caller waits.
+    /// Takes the lock for creating and removing hosts, and blocks until it is free.
     fn lock(&self) -> Result<File> {
         let dir = &self.config.dir;
         loop {
             fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
-            // `down` will empty the whole folder: it must be one that a testbed made.
+            // `down` empties the directory, so it must belong to a testbed.
             let empty = fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none());
             let ours = empty || self.lock_file().exists() || !dir.exists();
             ensure!(ours, "MUSTER_TB_DIR={} holds something that is no testbed's", dir.display());
@@ -277,7 +277,7 @@ impl Testbed {
                 continue;
             };
             flock(&file, FlockOperation::LockExclusive).context("waiting for another testbed command")?;
-            // Who waited for a `down` may hold the lock of a file that is no longer there.
+            // A concurrent `down` may have deleted the file while this process waited for its lock.
             if fs::metadata(self.lock_file())
                 .is_ok_and(|named| file.metadata().is_ok_and(|ours| ours.ino() == named.ino()))
             {
@@ -290,8 +290,7 @@ impl Testbed {
         self.config.dir.join("testbed.lock")
     }
 
-    /// Empties the testbed's folder but for the golden store, also of what scenarios put there; without a store the
-    /// folder goes, too.
+    /// Empties the testbed's directory except for the golden store. Without a store, removes the directory too.
     fn clear(&self) -> Result<()> {
         let mut golden = false;
         for entry in fs::read_dir(&self.config.dir)?.flatten() {
@@ -305,10 +304,10 @@ impl Testbed {
             }
         }
         if !golden {
-            // Safety of this order: the lock marks the folder as ours, so it goes last; and while it is held, see `lock`.
+            // The lock file marks the directory as a testbed's, so it is removed last, and while still locked (see `lock`).
             fs::remove_file(self.lock_file()).context("removing the lock")?;
             return match fs::remove_dir(&self.config.dir) {
-                // Somebody waits for the lock already, with a new file.
+                // Another process may already have created a new lock file.
                 Err(error) if error.kind() != ErrorKind::DirectoryNotEmpty => {
                     Err(error).context("removing the folder")
                 }
@@ -319,8 +318,8 @@ impl Testbed {
     }
 }
 
-/// Does the same to all hosts side by side; all are tried, and the first error is returned.
-fn at_once(hosts: &[Host], action: impl Fn(&Host) -> Result<()> + Sync) -> Result<()> {
+/// Runs `action` on all hosts concurrently, waits for all, and returns the first error.
+fn in_parallel(hosts: &[Host], action: impl Fn(&Host) -> Result<()> + Sync) -> Result<()> {
     let action = &action;
     let results: Vec<Result<()>> = thread::scope(|scope| {
         let running: Vec<_> = hosts.iter().map(|host| scope.spawn(move || action(host))).collect();

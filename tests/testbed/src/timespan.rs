@@ -1,4 +1,4 @@
-//! Reads time spans as systemd writes them (`5`, `500ms`, `1min 30s`, `infinity`); decides nothing.
+//! Parses systemd time spans (`5`, `500ms`, `1min 30s`, `infinity`).
 
 use std::time::Duration;
 

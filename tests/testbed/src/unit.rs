@@ -1,4 +1,4 @@
-//! Reads a systemd service file into what the supervisor does about it; refuses what it would silently get wrong.
+//! Parses a systemd service file, and rejects the directives that the supervisor cannot emulate.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use crate::timespan::parse_timespan;
 
 const FILE_BYTES_MAX: usize = 64 << 10;
 
-/// Only confine or limit a service, describe it, or say when an administrator wants it: without effect on a correct
-/// program, so the supervisor leaves them out. Every other unknown directive is an error.
-const WITHOUT_EFFECT_HERE: [&str; 44] = [
+/// Directives that the supervisor ignores, because they only confine, describe or install a service and do not affect a
+/// correct program. Any other unknown directive is an error.
+const IGNORED_DIRECTIVES: [&str; 44] = [
     "Unit.Before",
     "Unit.Description",
     "Unit.Documentation",
@@ -65,7 +65,7 @@ const WITHOUT_EFFECT_HERE: [&str; 44] = [
 pub struct Unit {
     /// File name without `.service`.
     pub name: String,
-    /// Units without `.service` (and targets) that must be up before, when they are to be up at all.
+    /// The targets and units (without `.service`) that must start first, if they start at all.
     pub after: Vec<String>,
     /// Wants= and Requires=: started with it by `systemctl` and at boot.
     pub wants: Vec<String>,
@@ -81,7 +81,7 @@ pub struct Unit {
     /// Exit codes after which it is not started again.
     pub restart_not_after: Vec<i32>,
     pub restart_delay: Duration,
-    /// More than `burst` starts within `interval` are refused; `None`: never.
+    /// More than `burst` starts within `interval` are refused. `None` disables the limit.
     pub start_limit: Option<StartLimit>,
     pub state: Directories,
     pub runtime: Directories,
@@ -89,14 +89,14 @@ pub struct Unit {
     pub runtime_preserved: bool,
     pub umask: u32,
     pub kill_signal: Signal,
-    /// KillMode=process: only the main process, not what it forked.
+    /// KillMode=process: signals go only to the main process.
     pub kill_main_only: bool,
-    /// `None`: waits for ever.
+    /// `None` waits indefinitely.
     pub stop_timeout: Option<Duration>,
     pub privileges: Privileges,
 }
 
-/// `ConditionPathExists=`, with `!` in front of it `wanted` is false.
+/// `ConditionPathExists=`. A leading `!` makes `wanted` false.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
     pub path: PathBuf,
@@ -137,7 +137,7 @@ pub struct Directories {
 }
 
 impl Unit {
-    /// Errors: a directive that is unknown here, malformed, or missing; with its line.
+    /// Fails for an unknown, malformed or missing directive.
     pub fn parse(name: &str, text: &str) -> Result<Self> {
         ensure!(text.len() <= FILE_BYTES_MAX, "{name}: larger than {FILE_BYTES_MAX} bytes");
         let mut unit = Self::with_systemd_defaults(name);
@@ -193,7 +193,7 @@ impl Unit {
             "Unit.StartLimitIntervalSec" => self.set_limit_interval(value)?,
             "Unit.StartLimitBurst" => self.set_limit_burst(value)?,
             "Service.Type" => self.notify = parse_type(value)?,
-            // For Type=notify: we listen on a socket per unit, so who sends is not asked.
+            // Each unit has its own notification socket, so the sender is not checked.
             "Service.NotifyAccess" => {}
             "Service.ExecStart" if value.is_empty() => self.start = Exec::default(),
             "Service.ExecStart" => {
@@ -225,7 +225,7 @@ impl Unit {
             }
             "Service.CapabilityBoundingSet" => self.privileges.bound(value)?,
             "Service.NoNewPrivileges" => self.privileges.no_new_privileges = parse_yes(value)?,
-            _ if WITHOUT_EFFECT_HERE.contains(&key) => {}
+            _ if IGNORED_DIRECTIVES.contains(&key) => {}
             _ => bail!(
                 "the testbed's supervisor does not know {key}, so it would run something else than systemd does"
             ),
@@ -249,7 +249,7 @@ impl Unit {
     }
 }
 
-/// A unit's name as people say it, without `.service`.
+/// A unit's name without `.service`.
 pub fn plain_name(name: &str) -> String {
     name.strip_suffix(".service").unwrap_or(name).to_owned()
 }
@@ -296,7 +296,7 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
     lines
 }
 
-/// Splits a command line or an environment list; quotes hold blanks together.
+/// Splits a command line or an environment list at unquoted whitespace.
 fn split_words(text: &str) -> Result<Vec<String>> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

@@ -68,7 +68,7 @@ fn every_directive_arrives() {
 }
 
 #[test]
-fn what_is_not_said_is_as_systemd_has_it() {
+fn defaults_match_systemd() {
     let unit = service("").unwrap();
     assert_eq!(unit.restart, Restart::No);
     assert_eq!(unit.start_limit, Some(StartLimit { burst: 5, interval: Duration::from_secs(10) }));
@@ -77,7 +77,7 @@ fn what_is_not_said_is_as_systemd_has_it() {
 }
 
 #[test]
-fn what_would_be_done_wrongly_is_refused_with_its_line() {
+fn unsupported_directives_are_refused_with_their_line() {
     for line in [
         "User=nobody",
         "ExecStop=/bin/x",
@@ -144,7 +144,7 @@ fn the_shipped_units_are_understood_and_wait_for_an_identity() {
 
 #[test]
 fn the_agents_mounts_are_visible_to_the_engine() {
-    // Each of these gives a service a mount namespace of its own; the engine would see no tmpfs of the agent.
+    // Each of these creates a mount namespace, which would hide the agent's tmpfs mounts from Docker.
     let hides = [
         "PrivateTmp",
         "PrivateMounts",

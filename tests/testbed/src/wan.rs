@@ -1,4 +1,4 @@
-//! The internet between hosts: one router namespace, a /24 and a link per host, and its faults; knows nothing of what runs on them.
+//! The network between hosts: a router namespace, a /24 and a link for each host, and injected faults.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use crate::command::{checked, run};
 use crate::config::Config;
 use crate::detour::BACK;
 
-/// In a namespace of its own. No word of the run: `all` and others are words of nftables.
+/// The router's nftables table. It is not named after the prefix, which could be an nftables keyword such as `all`.
 const TABLE: &str = "between_hosts";
 
 /// The bridge of the shared network, and the third byte of its addresses.
@@ -29,7 +29,7 @@ impl<'a> Wan<'a> {
         Self { config }
     }
 
-    /// Builds router, rules and the machine's own link; harmless when they exist. Standing faults stay.
+    /// Creates the router, its rules and this machine's link. Idempotent, and preserves active faults.
     pub fn up(&self) -> Result<()> {
         let ns = self.namespace();
         add_namespace(&ns)?;
@@ -40,7 +40,7 @@ impl<'a> Wan<'a> {
         if !has_link(None, &root)? {
             ip(&["link", "add", &root, "type", "veth", "peer", "name", "root", "netns", &ns])?;
         }
-        // A host that is off must be dark. Without the blackhole the router would answer "unreachable" for it at once.
+        // Packets to a host that is off must vanish. Without the blackhole route, the router would reply "unreachable".
         batch(
             Some(&ns),
             &format!(
@@ -69,11 +69,11 @@ impl<'a> Wan<'a> {
         namespace_file(&self.namespace()).exists()
     }
 
-    /// A fresh network namespace with a cable to the router. What an earlier boot left is removed first.
+    /// Creates a network namespace with a link to the router, replacing that of an earlier boot.
     pub fn attach(&self, ns: &str, index: u8) -> Result<()> {
         self.detach(ns, index)?;
         add_namespace(ns)?;
-        // A fresh server has forwarding off; the engine turns it on, and only then sets its FORWARD chain to DROP.
+        // A new server has forwarding off. Docker sets the FORWARD policy to DROP only if it enables forwarding itself.
         set_forwarding(ns, self.config.forward)?;
         let (wan, link) = (self.namespace(), link_of(index));
         let (host, router) = (self.config.address_of(index), self.config.router_of(index));
@@ -146,7 +146,7 @@ impl<'a> Wan<'a> {
         Ipv4Addr::new(self.config.net[0], self.config.net[1], SEGMENT.1, last)
     }
 
-    /// Pulls the cable: from here on not even a reset leaves the host.
+    /// Deletes the host's links, so that not even a TCP reset leaves it.
     pub fn unplug(&self, index: u8) -> Result<()> {
         let wan = self.namespace();
         [link_of(index), format!("s{index}")].iter().try_for_each(|link| {
@@ -182,12 +182,12 @@ impl<'a> Wan<'a> {
         ))
     }
 
-    /// A stalled machine neither answers nor hears. The kernel under a frozen host would still do both.
+    /// Starts or stops dropping a frozen host's packets, which the shared kernel would otherwise still process.
     pub fn stall(&self, address: Ipv4Addr, stalled: bool) -> Result<()> {
         if stalled {
             return self.element("add", "stalled", &address.to_string());
         }
-        // Deleting an element that is not there is an error; adding it first makes the pair harmless.
+        // Deleting a missing element is an error, so add it first.
         self.element("add", "stalled", &address.to_string())?;
         self.element("delete", "stalled", &address.to_string())
     }
@@ -198,10 +198,10 @@ impl<'a> Wan<'a> {
         ip(&["-n", ns, "link", "set", "eth0", "mtu", &mtu])
     }
 
-    /// Gives a host this address of its /24 instead of the one that it has.
+    /// Changes a host's address within its /24.
     pub fn readdress(&self, ns: &str, index: u8, address: Ipv4Addr) -> Result<()> {
         let router = self.config.router_of(index);
-        // A link's last address takes all routes with it.
+        // Removing a link's last address also removes its routes.
         batch(
             Some(ns),
             &format!(
@@ -210,7 +210,7 @@ impl<'a> Wan<'a> {
         )
     }
 
-    /// Standing faults, one nft line each.
+    /// The active faults, one nft line each.
     pub fn faults(&self) -> Result<Vec<String>> {
         if !self.exists() {
             return Ok(Vec::new());
@@ -230,7 +230,7 @@ impl<'a> Wan<'a> {
         Ok(faults)
     }
 
-    /// This machine's own address in the internet of the testbed.
+    /// This machine's address in the testbed's network.
     pub fn machine_address(&self) -> Ipv4Addr {
         self.config.address_of(0)
     }
@@ -239,7 +239,7 @@ impl<'a> Wan<'a> {
         format!("{}-root", self.config.prefix)
     }
 
-    /// No host can have this name: it has a dot.
+    /// The router's namespace. The dot prevents a collision with a host's.
     pub fn namespace(&self) -> String {
         format!("{}.wan", self.config.prefix)
     }
@@ -248,7 +248,7 @@ impl<'a> Wan<'a> {
         self.nft(&format!("{verb} element inet {TABLE} {set} {{ {element} }}\n"))
     }
 
-    /// What comes back from the detour was judged on its way in: chance must not have two tries at it.
+    /// The router's rules. Packets that return from the detour skip them, so that random loss is not applied twice.
     fn rules(&self) -> String {
         format!(
             "table inet {TABLE} {{\n\
@@ -310,7 +310,7 @@ fn set_forwarding(ns: &str, on: bool) -> Result<()> {
     checked(enter_namespace(ns).args(["sh", "-c", &script]), "", STEP).map(drop)
 }
 
-/// The router's end of a host's cable.
+/// The router's end of a host's link.
 pub fn link_of(index: u8) -> String {
     format!("v{index}")
 }
@@ -327,7 +327,8 @@ fn ip(arguments: &[&str]) -> Result<()> {
     checked(Command::new("ip").args(arguments), "", STEP).map(drop)
 }
 
-/// Deletes what `exists`. It may go away by itself meanwhile: the kernel takes dead hosts apart in the background.
+/// Runs `ip` to delete an object if it `exists`. It may vanish meanwhile, because the kernel destroys namespaces
+/// asynchronously.
 pub fn delete(arguments: &[&str], exists: impl Fn() -> Result<bool>) -> Result<()> {
     if !exists()? {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Known holes of crates, from an extract of RustSec's database that lies beside this crate: no network is asked.
+//! Checks dependencies for known vulnerabilities, offline, against a committed extract of the RustSec database.
 //!
 //! `cargo run -p muster-tidy --bin advisories -- CLONE >tests/tidy/advisories.tsv` brings it up to date.
 
@@ -12,21 +12,21 @@ use serde::Deserialize;
 /// The extract: a line for each advisory.
 pub const EXTRACT: &str = include_str!("../advisories.tsv");
 
-/// What is told of one crate, and which of its versions it is not true of.
+/// A RustSec advisory for one crate.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Advisory<'a> {
     /// The crate.
     pub name: &'a str,
     /// `RUSTSEC-...`.
     pub id: &'a str,
-    /// Versions before it, or with a remedy.
+    /// The unaffected and the patched versions.
     pub good: Vec<VersionReq>,
 }
 
 /// Reads the extract.
 ///
 /// # Errors
-/// The first line that is not one.
+/// A line is malformed.
 pub fn read(extract: &str) -> Result<Vec<Advisory<'_>>, String> {
     let line = |line| advisory(line).ok_or_else(|| format!("not an advisory: {line}"));
     extract.lines().filter(|line| !line.starts_with('#')).map(line).collect()
@@ -40,16 +40,16 @@ fn advisory(line: &str) -> Option<Advisory<'_>> {
     Some(Advisory { name, id, good: good.ok()? })
 }
 
-/// Crates of a lock file of which an advisory is true, one line each.
+/// A line for each crate in a lock file that an advisory affects.
 #[must_use]
-pub fn concerned(lock: &str, advisories: &[Advisory<'_>]) -> Vec<String> {
-    let judge = |(name, version): (&str, &str)| {
+pub fn affected(lock: &str, advisories: &[Advisory<'_>]) -> Vec<String> {
+    let check = |(name, version): (&str, &str)| {
         let version = Version::parse(version).ok()?;
         let bad = |a: &&Advisory<'_>| a.name == name && !a.good.iter().any(|good| good.matches(&version));
         let found = advisories.iter().find(bad)?;
         Some(format!("{name} {version}: https://rustsec.org/advisories/{}", found.id))
     };
-    packages(lock).into_iter().filter_map(judge).collect()
+    packages(lock).into_iter().filter_map(check).collect()
 }
 
 /// Names and versions of the crates that come from a registry.
@@ -116,23 +116,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_crate_has_a_hole_that_was_known_when_the_extract_was_made() {
+    fn no_dependency_has_a_known_advisory() {
         let lock =
             fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../Cargo.lock")).unwrap();
         assert!(packages(&lock).len() > 100, "the lock file was not read");
         let advisories = read(EXTRACT).unwrap();
         assert!(advisories.len() > 500, "the extract was not read");
-        assert_eq!(concerned(&lock, &advisories), [] as [&str; 0]);
+        assert_eq!(affected(&lock, &advisories), [] as [&str; 0]);
     }
 
     #[test]
-    fn a_crate_with_a_hole_is_named() {
+    fn a_vulnerable_crate_is_reported() {
         let advisories =
             read("# made by hand\nh2\tRUSTSEC-1\t^0.3.26;>= 0.4.4;< 0.2\nold\tRUSTSEC-2\t\n").unwrap();
         let told = |name: &str, version: &str| {
             let lock =
                 format!("[[package]]\nname = \"{name}\"\nversion = \"{version}\"\nsource = \"registry\"\n");
-            concerned(&lock, &advisories).len()
+            affected(&lock, &advisories).len()
         };
         assert_eq!(["0.4.3", "0.3.25"].map(|version| told("h2", version)), [1, 1]);
         assert_eq!(["0.4.4", "0.3.26", "0.1.9", "1.0.0"].map(|version| told("h2", version)), [0; 4]);

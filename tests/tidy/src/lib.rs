@@ -1,4 +1,4 @@
-//! House rules that a machine can check: crate directions, file and function length, first lines, unfinished marks.
+//! Checks the repository's conventions: dependency direction, file and function length, comments and documentation.
 
 pub mod advisories;
 pub mod design;
@@ -13,7 +13,7 @@ pub const FILE_LINES_MAX: usize = 800;
 /// Longest function, in lines; tests may be longer.
 pub const FUNCTION_LINES_MAX: usize = 90;
 
-/// Which of our crates may use which. A crate that is not listed may use nothing of ours.
+/// The workspace crates that each crate may depend on. Every crate outside `tests/` needs a row.
 pub const DIRECTIONS: &[(&str, &[&str])] = &[
     ("muster-model", &[]),
     ("muster-proto", &[]),
@@ -34,12 +34,12 @@ pub const DIRECTIONS: &[(&str, &[&str])] = &[
     ("muster-sim", &["muster-model", "muster-core", "muster-agent", "muster-spec"]),
 ];
 
-/// Crates of these prefixes must not appear below `muster-core`: it stays pure.
+/// Prefixes of the crates that `muster-core` must not depend on, because it has to be deterministic.
 pub const IMPURE: &[&str] =
     &["tokio", "tonic", "openraft", "bollard", "rand", "getrandom", "chrono", "mio", "hyper"];
 
-/// Edges between our crates that [`DIRECTIONS`] does not allow, from `cargo metadata` JSON. Test-only edges count too,
-/// but crates under `tests/` that are not listed may use everything.
+/// The dependencies in `cargo metadata` JSON that [`DIRECTIONS`] does not allow. Dev-dependencies, and unlisted crates under
+/// `tests/`, are exempt.
 #[must_use]
 pub fn wrong_directions(metadata: &serde_json::Value) -> Vec<String> {
     let allowed: BTreeMap<&str, &[&str]> = DIRECTIONS.iter().copied().collect();
@@ -104,7 +104,7 @@ pub fn files(root: &Path, wanted: &str) -> std::io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// What is untidy in one file.
+/// The violations in one source file.
 #[must_use]
 pub fn untidy(name: &str, text: &str) -> Vec<String> {
     let mut wrong = Vec::new();
@@ -130,7 +130,7 @@ pub fn untidy(name: &str, text: &str) -> Vec<String> {
     wrong
 }
 
-/// Functions by rustfmt's layout: from the line with `fn` to the closing brace at the same indent.
+/// Finds functions over the limit. Relies on rustfmt: a function ends at the closing brace with the indent of its `fn`.
 fn long_functions(name: &str, text: &str) -> Vec<String> {
     let lines: Vec<&str> = text.lines().collect();
     let mut wrong = Vec::new();

@@ -1,5 +1,5 @@
-//! Rules for crates of others, read from `deny.toml`: licences, banned crates, sources. What `cargo deny` checks as well,
-//! without having to build it. Advisories: [`crate::advisories`].
+//! Checks dependencies against the licences, bans and sources in `deny.toml`, without having to build `cargo-deny`. For
+//! advisories, see [`crate::advisories`].
 
 use std::collections::BTreeSet;
 
@@ -44,22 +44,22 @@ struct Banned {
 
 impl Rules {
     /// # Errors
-    /// Not TOML, or not of this form.
+    /// The text is not a valid `deny.toml`.
     pub fn parse(text: &str) -> Result<Self, toml::de::Error> {
         toml::from_str(text)
     }
 
-    /// What is wrong with the crates of `cargo metadata`'s JSON, one line each.
+    /// A line for each violation in `cargo metadata` JSON.
     #[must_use]
     pub fn broken_by(&self, metadata: &Value) -> Vec<String> {
         let packages = metadata["packages"].as_array().into_iter().flatten();
         packages
             .filter(|package| !package["source"].is_null())
-            .flat_map(|package| self.judge(package))
+            .flat_map(|package| self.check(package))
             .collect()
     }
 
-    fn judge(&self, package: &Value) -> Vec<String> {
+    fn check(&self, package: &Value) -> Vec<String> {
         let text = |field: &str| package[field].as_str().unwrap_or_default();
         let (name, licence) = (text("name"), text("license"));
         let mut wrong = Vec::new();

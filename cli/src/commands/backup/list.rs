@@ -12,7 +12,7 @@ use serde_json::json;
 use super::repository::{configured, failure, query};
 use crate::age::utc;
 use crate::app::App;
-use crate::client::{Client, PATIENCE};
+use crate::client::{CALL_RETRY, Client};
 use crate::exit::{self, Exit, Failure};
 use crate::output::{Table, Tone, clean};
 use crate::pages::backups::{lines, warnings};
@@ -23,7 +23,7 @@ pub struct Resolved {
     pub source: Source,
     /// The backup that the restore starts from.
     pub backup: BackupInfo,
-    /// The instant that it reaches; absent = the end of the log archive.
+    /// The instant that it reaches, or `None` for the end of the log archive.
     pub instant: Option<Timestamp>,
     /// The end of the log archive, if there is one.
     pub archived_to: Option<Timestamp>,
@@ -105,7 +105,7 @@ impl Listing {
         service: Option<&Name>,
     ) -> Result<(PlatformView, Self, Option<anyhow::Error>)> {
         let client = app.client()?;
-        let view = client.status(PATIENCE).await?;
+        let view = client.status(CALL_RETRY).await?;
         configured(&view)?;
         match Self::read(app, &client, &view, service).await {
             Ok(listing) => Ok((view, listing, None)),

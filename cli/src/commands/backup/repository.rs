@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::app::App;
-use crate::client::{Client, PATIENCE};
+use crate::client::{CALL_RETRY, Client};
 use crate::commands::exec;
 use crate::exit::{Exit, Failure};
 use crate::output::clean;
@@ -65,7 +65,7 @@ pub fn configured(view: &PlatformView) -> Result<&PlatformBackupView> {
 async fn reader(client: &Client) -> Result<Slot> {
     let give_up = Instant::now() + STARTUP;
     loop {
-        let view = client.status(PATIENCE).await?;
+        let view = client.status(CALL_RETRY).await?;
         configured(&view)?;
         let service = view.services.iter().find(|service| service.name.as_str() == BACKUP_SERVICE);
         if let Some(member) = service.and_then(|service| service.members.iter().find(|member| member.ready)) {

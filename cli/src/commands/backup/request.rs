@@ -15,7 +15,7 @@ use serde_json::json;
 use super::list::Listing;
 use super::repository::{configured, failure};
 use crate::app::App;
-use crate::client::{Client, PATIENCE, WATCHING};
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY};
 use crate::commands::status;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tone, clean};
@@ -24,7 +24,7 @@ use crate::progress::Progress;
 
 const POLL: Duration = Duration::from_millis(500);
 /// How long the platform's snapshot is waited for; it is not attempted while its container is down.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(300);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The result of one service's backup. With `--detach` it has neither a backup nor an error.
 #[derive(Serialize)]
@@ -37,7 +37,7 @@ struct Outcome {
 
 pub async fn back_up(app: &App, named: Vec<Name>, full: bool, detach: bool) -> Result<Exit> {
     let client = app.client()?;
-    let view = client.status(PATIENCE).await?;
+    let view = client.status(CALL_RETRY).await?;
     configured(&view)?;
     let is_everything = named.is_empty();
     let mut pending = BTreeMap::new();
@@ -104,7 +104,7 @@ fn backups_of<'a>(view: &'a PlatformView, service: &Name) -> Result<&'a BackupVi
 async fn send(client: &Client, request: RequestBackupRequest) -> Result<LogIndex> {
     let request = RequestBackupRequest { caller: client.caller(), ..request };
     let changed =
-        client.call(PATIENCE, async |mut control| control.request_backup(request.clone()).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.request_backup(request.clone()).await).await?;
     Ok(LogIndex(changed.index))
 }
 
@@ -115,7 +115,7 @@ async fn follow_backups(
 ) -> Result<Vec<Outcome>> {
     let (mut progress, mut outcomes) = (Progress::new(&app.console), Vec::new());
     while !pending.is_empty() {
-        let view = client.status(WATCHING).await?;
+        let view = client.status(WATCH_RETRY).await?;
         pending.retain(|service, request| {
             let backups = backups_of(&view, service).ok();
             let Some(result) = backup_result(backups, *request, view.index) else {
@@ -170,9 +170,9 @@ fn show(progress: &mut Progress, view: &PlatformView, service: &Name, doing: Opt
 
 /// The id of the requested snapshot of the platform, or why it failed.
 async fn follow_snapshot(client: &Client) -> Result<Result<String, BackupError>> {
-    let give_up = std::time::Instant::now() + SNAPSHOT_PATIENCE;
+    let give_up = std::time::Instant::now() + SNAPSHOT_TIMEOUT;
     while std::time::Instant::now() < give_up {
-        let view = client.status(WATCHING).await?;
+        let view = client.status(WATCH_RETRY).await?;
         let platform = configured(&view)?;
         if !platform.requested {
             return Ok(platform
@@ -184,7 +184,7 @@ async fn follow_snapshot(client: &Client) -> Result<Result<String, BackupError>>
     }
     Ok(Err(BackupError {
         code: "snapshot-timed-out".to_owned(),
-        message: format!("no snapshot was saved within {} s", SNAPSHOT_PATIENCE.as_secs()),
+        message: format!("no snapshot was saved within {} s", SNAPSHOT_TIMEOUT.as_secs()),
         hint: "see `muster status muster-backup`".to_owned(),
     }))
 }
@@ -206,7 +206,7 @@ fn summary(Outcome { service, backup, error }: &Outcome) -> String {
 
 pub async fn verify(app: &App, service: &Name, backup: Option<String>, detach: bool) -> Result<Exit> {
     let client = app.client()?;
-    let view = client.status(PATIENCE).await?;
+    let view = client.status(CALL_RETRY).await?;
     configured(&view)?;
     backups_of(&view, service)?;
     let mut request =
@@ -255,7 +255,7 @@ async fn follow_verification(
 ) -> Result<Verification> {
     let mut progress = Progress::new(&app.console);
     loop {
-        let view = client.status(WATCHING).await?;
+        let view = client.status(WATCH_RETRY).await?;
         let backups = backups_of(&view, service)?;
         let result = backups.verifications.iter().find(|result| result.request >= request);
         if result.is_some() || backups.verifying.is_none() && view.index >= request {

@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 
 use crate::age::utc;
 use crate::app::App;
-use crate::client::{Client, PATIENCE, decode_json};
+use crate::client::{CALL_RETRY, Client, decode_json};
 use crate::commands::{cp, exec};
 use crate::exit::{self, Exit};
 use crate::output::{Table, Tone, clean};
@@ -42,7 +42,8 @@ async fn read(
     request: &ReadDataRequest,
     mut each: impl FnMut(&[u8]) -> Result<()>,
 ) -> Result<()> {
-    let output = client.call(PATIENCE, async |mut control| control.read_data(request.clone()).await).await?;
+    let output =
+        client.call(CALL_RETRY, async |mut control| control.read_data(request.clone()).await).await?;
     exec::receive(output, |data, _| each(data)).await.map(drop)
 }
 

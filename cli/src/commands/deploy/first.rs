@@ -11,7 +11,7 @@ use muster_model::view::{HostView, Liveness};
 
 use super::image;
 use super::project::Project;
-use crate::client::{Client, PATIENCE};
+use crate::client::{CALL_RETRY, Client};
 use crate::console::Console;
 use crate::spec_file::SpecFile;
 
@@ -29,7 +29,7 @@ pub async fn build(
     if !parsed.spec.services.values().any(|service| service.is_deployable()) {
         return Ok(());
     }
-    let (project, view) = (Project::of(file, path, console.err_paint)?, client.status(PATIENCE).await?);
+    let (project, view) = (Project::of(file, path, console.err_paint)?, client.status(CALL_RETRY).await?);
     for (app, spec) in project.builds(&[])? {
         let written = project.services[app].image.clone();
         // A removed app of the same name may have left its first image.

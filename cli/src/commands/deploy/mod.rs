@@ -26,7 +26,7 @@ use self::rollout::Rollout;
 use super::service::revisions;
 use crate::app::App;
 use crate::args::DeployArgs;
-use crate::client::{Client, PATIENCE, WATCHING};
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY};
 use crate::console::Console;
 use crate::exit::{self, Exit, Failure};
 use crate::output::{Tone, clean};
@@ -69,7 +69,7 @@ pub async fn run(app: &App, args: &DeployArgs) -> Result<Exit> {
     let mut rollout = Rollout::new(&client, console, images.into_keys(), deployed.index).await?;
     let ended = if args.detach { Ok(()) } else { rollout.follow(args.timeout).await };
     let revisions = rollout.into_revisions();
-    let told = if console.is_json() {
+    let output = if console.is_json() {
         let mut result =
             json!({ "apps": revisions, "sent_bytes": sent_bytes, "reached": ended.is_ok() && !args.detach });
         if let Err(error) = &ended {
@@ -86,7 +86,7 @@ pub async fn run(app: &App, args: &DeployArgs) -> Result<Exit> {
             console.say(format!("{name} {outcome} revision {}.", one.revision))
         })
     };
-    ended.and(told).map(|()| Exit::Ok)
+    ended.and(output).map(|()| Exit::Ok)
 }
 
 /// Waits for the apps' running deploys and operations, and then starts this one.
@@ -99,7 +99,7 @@ async fn start(
     let (mut progress, deadline) =
         (Progress::new(console), Instant::now() + Duration::from_millis(timeout.0.0));
     loop {
-        match client.call(WATCHING, async |mut control| control.deploy(request.clone()).await).await {
+        match client.call(WATCH_RETRY, async |mut control| control.deploy(request.clone()).await).await {
             Err(status) if error_code::name(&status) == DEPLOY_QUEUED && Instant::now() < deadline => {
                 progress.show(Timestamp(client.now_ms()), "queued", Tone::Plain, &clean(status.message()));
                 tokio::time::sleep(QUEUE_POLL).await;
@@ -155,7 +155,7 @@ async fn histories(
 ) -> Result<BTreeMap<Name, HistoryView>> {
     let mut all = BTreeMap::new();
     for app in apps {
-        match revisions::fetch(client, app, PATIENCE).await {
+        match revisions::fetch(client, app, CALL_RETRY).await {
             Ok(history) if history.deployable => {
                 image::architecture(app, &history.hosts)?;
                 all.insert(app.clone(), history);

@@ -11,7 +11,7 @@ use muster_model::view::{RehearsalView, RehearsedJobView};
 use muster_proto::control::DeployedImage;
 use serde_json::json;
 
-use crate::client::{Client, PATIENCE, decode};
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::commands::activity::seconds;
 use crate::console::Console;
 use crate::exit::{self, Exit, Failure};
@@ -66,7 +66,7 @@ async fn follow(
     image: DeployedImage,
 ) -> Result<Vec<RehearsedJobView>> {
     let mut messages =
-        client.call(PATIENCE, async |mut control| control.rehearse(image.clone()).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.rehearse(image.clone()).await).await?;
     let mut progress = Progress::new(console);
     loop {
         match decode(

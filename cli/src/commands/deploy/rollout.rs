@@ -11,7 +11,7 @@ use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{MemberView, OperationState, OperationView, PlatformView, RevisionView};
 use muster_proto::control::LogsRequest;
 
-use crate::client::{Client, WATCHING, collect};
+use crate::client::{Client, WATCH_RETRY, collect};
 use crate::commands::op;
 use crate::commands::service::revisions;
 use crate::console::Console;
@@ -61,7 +61,7 @@ impl<'a> Rollout<'a> {
     ) -> Result<Self> {
         let mut revisions = BTreeMap::new();
         for app in apps {
-            let mut all = revisions::fetch(client, &app, WATCHING).await?.revisions.into_iter();
+            let mut all = revisions::fetch(client, &app, WATCH_RETRY).await?.revisions.into_iter();
             revisions.insert(
                 app,
                 all.find(|one| one.index.is_none_or(|it| it.0 <= index))
@@ -79,7 +79,7 @@ impl<'a> Rollout<'a> {
         let deadline = Instant::now() + Duration::from_millis(timeout.0.0);
         let (mut began, mut rolled_out) = (None, None);
         loop {
-            let view = self.client.status(WATCHING).await?;
+            let view = self.client.status(WATCH_RETRY).await?;
             let began = *began.get_or_insert(view.at);
             self.observe(&view).await;
             let standing = self.refresh().await?;
@@ -144,7 +144,7 @@ impl<'a> Rollout<'a> {
     async fn refresh(&mut self) -> Result<Standing> {
         let mut standing = Standing::default();
         for (app, ours) in &mut self.revisions {
-            let history = revisions::fetch(self.client, app, WATCHING).await?;
+            let history = revisions::fetch(self.client, app, WATCH_RETRY).await?;
             history
                 .revisions
                 .iter()

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::app::App;
 use crate::args::VERSION;
-use crate::client::{Client, PATIENCE, decode};
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::exit::{self, Exit, Failure};
 use crate::setup::record::Record;
 use crate::ssh::remote::Remote;
@@ -52,8 +52,8 @@ pub async fn write(app: &App, path: &Path) -> Result<Exit> {
 
 async fn of_coordinators(client: &Client) -> Result<Files> {
     // This selects the coordinator with the newest state.
-    client.status_or_last_known(PATIENCE).await?;
-    let reply = client.call(PATIENCE, async |mut control| control.bundle(DoctorRequest {}).await).await?;
+    client.status_or_last_known(CALL_RETRY).await?;
+    let reply = client.call(CALL_RETRY, async |mut control| control.bundle(DoctorRequest {}).await).await?;
     let mut documents: BTreeMap<String, Value> = decode(&reply)?;
     documents.insert("coordinators".to_owned(), json!(client.group().await.ok()));
     Ok(documents.into_iter().map(|(name, value)| (format!("{name}.json"), format!("{value:#}"))).collect())

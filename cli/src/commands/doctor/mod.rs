@@ -8,7 +8,7 @@ use muster_proto::control::DoctorRequest;
 
 use crate::app::App;
 use crate::args::DoctorArgs;
-use crate::client::{PATIENCE, decode};
+use crate::client::{CALL_RETRY, decode};
 use crate::exit::Exit;
 use crate::output::{Paint, Tone, clean};
 
@@ -18,7 +18,7 @@ pub async fn run(app: &App, args: &DoctorArgs) -> Result<Exit> {
     }
     let client = app.client()?;
     super::upgrade::require_done(&client).await?;
-    let reply = client.call(PATIENCE, async |mut control| control.doctor(DoctorRequest {}).await).await?;
+    let reply = client.call(CALL_RETRY, async |mut control| control.doctor(DoctorRequest {}).await).await?;
     let mut found: Vec<FindingView> = decode(&reply)?;
     let ignored =
         found.extract_if(.., |it| args.ignore.contains(&it.code) || args.ignore.contains(&name(it))).count();

@@ -11,7 +11,7 @@ use self::remote::Remote;
 use self::report::{Phase, Report};
 use crate::app::App;
 use crate::args::PostgresCommand as Step;
-use crate::ask::Care;
+use crate::ask::Risk;
 use crate::exit::{Exit, Failure};
 
 pub async fn run(app: &App, step: Step) -> Result<Exit> {
@@ -32,8 +32,8 @@ pub async fn run(app: &App, step: Step) -> Result<Exit> {
         Step::Start { jobs, .. } => start(app, &remote, request, jobs).await?,
         Step::Status(_) => remote.call("status", &request).await?,
         Step::Finish(_) => {
-            app.agree(
-                Care::Disruptive,
+            app.confirm(
+                Risk::Disruptive,
                 &format!(
                     "Switch to {service}? The source will reject all writes, so its clients must move too."
                 ),
@@ -41,7 +41,7 @@ pub async fn run(app: &App, step: Step) -> Result<Exit> {
             remote.call("finish", &request).await?
         }
         Step::Abort { source_gone, .. } => {
-            app.agree(Care::Disruptive, "Delete what the import has copied? The source keeps its data.")?;
+            app.confirm(Risk::Disruptive, "Delete what the import has copied? The source keeps its data.")?;
             request["source_gone"] = source_gone.into();
             remote.call("abort", &request).await?
         }
@@ -64,8 +64,8 @@ async fn start(app: &App, remote: &Remote<'_>, mut request: Value, jobs: u8) -> 
         (request["database"], request["total_bytes"], request["jobs"]) =
             (json!(report.database), json!(report.total_bytes), json!(jobs));
         app.console.note(Report { spec: Vec::new(), ..report }.text(remote.service));
-        app.agree(
-            Care::Disruptive,
+        app.confirm(
+            Risk::Disruptive,
             "Start the copy? The source retains WAL until the target has read it, or until `abort`.",
         )?;
     }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 use super::report::Report;
-use crate::client::{Client, WATCHING};
+use crate::client::{Client, WATCH_RETRY};
 use crate::commands::{exec, status};
 use crate::console::Console;
 use crate::exit::{self, Exit, Failure};
@@ -83,7 +83,7 @@ impl Remote<'_> {
     }
 
     async fn primary(&self) -> Result<Option<(MemberId, Slot)>> {
-        let view = self.client.status(WATCHING).await?;
+        let view = self.client.status(WATCH_RETRY).await?;
         let service = status::find(&view, self.service)?;
         if service.kind.as_str() != "postgres" {
             return Err(

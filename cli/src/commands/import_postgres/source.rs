@@ -6,7 +6,7 @@ use muster_model::view::ConnView;
 use muster_proto::control::ConnRequest;
 use serde_json::{Value, json};
 
-use crate::client::{Client, PATIENCE, decode};
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::commands::registry;
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
@@ -40,7 +40,7 @@ pub async fn read(client: &Client, console: &Console, from: &str, target: &Name)
         ..Default::default()
     };
     let all: Vec<ConnView> =
-        decode(&client.call(PATIENCE, async |mut control| control.conn(request.clone()).await).await?)?;
+        decode(&client.call(CALL_RETRY, async |mut control| control.conn(request.clone()).await).await?)?;
     let url = all
         .into_iter()
         .find(|it| it.role == "write")

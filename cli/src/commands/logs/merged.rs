@@ -16,7 +16,7 @@ use super::lines::{Line, Splitter};
 use super::{OVERLAP, open, too_old};
 use crate::app::App;
 use crate::args::LogsArgs;
-use crate::client::{Client, PATIENCE, WATCHING};
+use crate::client::{CALL_RETRY, Client, WATCH_RETRY};
 use crate::commands::status;
 use crate::console::Console;
 use crate::exit::{self, Exit, Failure};
@@ -47,7 +47,7 @@ impl Reader {
     /// Streams are opened one at a time, because they share the client's search for the leader.
     #[expect(clippy::disallowed_methods, reason = "the caller joins the task, or exits")]
     async fn start(mut self, client: &Client) -> JoinHandle<Self> {
-        let opened = open(client, &self.request, PATIENCE).await;
+        let opened = open(client, &self.request, CALL_RETRY).await;
         tokio::spawn(async move {
             let mut splitter = Splitter::default();
             self.error = async { self.read(opened?, &mut splitter).await }.await.err();
@@ -125,7 +125,7 @@ pub async fn run(app: &App, client: &Client, args: &LogsArgs) -> Result<Exit> {
     if args.member.is_some() {
         return Err(Failure::new(Exit::Usage, format!("--member needs a slot, such as {name}/1")).into());
     }
-    let mut members = status::find(&client.status(PATIENCE).await?, name)?.members.clone();
+    let mut members = status::find(&client.status(CALL_RETRY).await?, name)?.members.clone();
     if args.stored {
         members.dedup_by(|a, b| a.slot == b.slot);
     }
@@ -160,7 +160,7 @@ async fn follow(app: &App, client: &Client, args: &LogsArgs, readers: Vec<Reader
         readers.into_iter().map(|one| (one.member.member, one)).collect();
     let mut reading: BTreeMap<MemberId, JoinHandle<Reader>> = BTreeMap::new();
     loop {
-        let view = client.status(WATCHING).await?;
+        let view = client.status(WATCH_RETRY).await?;
         let members = &status::find(&view, &args.target.service)?.members;
         idle.retain(|id, _| members.iter().any(|member| member.member == *id));
         for member in members {

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::Patch;
 use super::report::{Item, Outcome, Report};
-use crate::client::WATCHING;
+use crate::client::WATCH_RETRY;
 use crate::commands::{host_state, maintenance};
 use crate::exit::{self, Exit, Failure};
 use crate::pages;
@@ -67,7 +67,7 @@ impl Patch<'_> {
             apt(machine, "download", "download packages").await?;
         }
         self.wait_until_healthy(name).await?;
-        let was = host_state::find(&client.status(WATCHING).await?, name)?.scheduling;
+        let was = host_state::find(&client.status(WATCH_RETRY).await?, name)?.scheduling;
         self.in_maintenance.set(Some((name.clone(), was)));
         match host_state::set(client, name, "maintenance", self.args.accept_outage).await {
             Err(refusal) if exit::of(&refusal) == Exit::Refused => {
@@ -101,7 +101,7 @@ impl Patch<'_> {
 
     async fn upgrade(&self, machine: &Machine) -> Result<Outcome> {
         let (Self { app, client, .. }, Machine { name, remote, .. }) = (self, machine);
-        maintenance::rest(app, client, name, Instant::now() + self.timeout).await?;
+        maintenance::wait_until_stopped(app, client, name, Instant::now() + self.timeout).await?;
         // A timer can have refreshed the package lists since the survey.
         let changes = simulate(machine).await?.changes;
         require_supported_docker(name, &changes)?;
@@ -115,10 +115,11 @@ impl Patch<'_> {
             return Ok(Outcome::Updated);
         }
         app.console.note(format!("Rebooting {name}"));
-        let view = client.status(WATCHING).await?;
+        let view = client.status(WATCH_RETRY).await?;
         // The reboot can cut the connection.
         let failed = remote.run("reboot", "systemctl reboot").await.err();
-        maintenance::back(app, client, host_state::find(&view, name)?, self.timeout, failed).await?;
+        maintenance::wait_for_reboot(app, client, host_state::find(&view, name)?, self.timeout, failed)
+            .await?;
         Ok(Outcome::Rebooted)
     }
 }

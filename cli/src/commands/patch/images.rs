@@ -7,7 +7,7 @@ use muster_model::view::{BuildView, Cost, Liveness, OwnImageView, ServiceView};
 
 use super::Patch;
 use super::report::{Item, Outcome};
-use crate::client::WATCHING;
+use crate::client::WATCH_RETRY;
 use crate::commands::update;
 use crate::exit::{self, Exit, Failure};
 use crate::images::build::Builder;
@@ -116,7 +116,7 @@ impl Patch<'_> {
 
     /// Only a member that fails on a working host is evidence against the build. Otherwise more restarts would add to the trouble.
     async fn roll_back(&self, view: &OwnImageView, error: anyhow::Error, item: &mut Item) -> Result<()> {
-        let (OwnImageView { service, image, .. }, status) = (view, self.client.status(WATCHING).await?);
+        let (OwnImageView { service, image, .. }, status) = (view, self.client.status(WATCH_RETRY).await?);
         let fails = |it: &ServiceView| {
             it.members
                 .iter()

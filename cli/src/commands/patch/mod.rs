@@ -15,8 +15,8 @@ use self::report::Report;
 use super::maintenance;
 use crate::app::App;
 use crate::args::PatchArgs;
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client};
 use crate::exit::{Exit, Failure};
 use crate::images::{rebuild, recipes};
 use crate::interrupt::until_interrupted;
@@ -53,20 +53,20 @@ impl Patch<'_> {
         if !args.check {
             maintenance::require_healthy(app, client, "see `muster status`").await?;
         }
-        let view = client.status(PATIENCE).await?;
+        let view = client.status(CALL_RETRY).await?;
         let (images, hosts) = select(&args.only, rebuild::in_use(client).await?, view.hosts)?;
         report.images = images.iter().map(|image| images::item(image, view.at)).collect();
         let hosts = Box::pin(self.survey_hosts(&hosts, report)).await?;
         if args.check {
             return Ok(());
         }
-        let care = if args.accept_outage { Care::Destructive("patch") } else { Care::Disruptive };
+        let risk = if args.accept_outage { Risk::Destructive("patch") } else { Risk::Disruptive };
         let question = format!(
             "Rebuild the images of {} services and upgrade {} hosts? Members restart one at a time, and hosts reboot if required.",
             images.len(),
             hosts.len()
         );
-        app.agree(care, &question)?;
+        app.confirm(risk, &question)?;
         Box::pin(self.patch_images(&images, &mut report.images)).await?;
         let upgrades = Box::pin(async {
             for (index, machine) in &hosts {
@@ -85,7 +85,13 @@ impl Patch<'_> {
     }
 
     async fn wait_until_healthy(&self, about: &Name) -> Result<()> {
-        maintenance::well(self.app, &self.client, about, tokio::time::Instant::now() + self.timeout).await
+        maintenance::wait_for_health(
+            self.app,
+            &self.client,
+            about,
+            tokio::time::Instant::now() + self.timeout,
+        )
+        .await
     }
 }
 

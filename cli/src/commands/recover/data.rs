@@ -10,7 +10,7 @@ use muster_proto::control::{OperationsRequest, RestoreRequest};
 
 use super::import;
 use super::plan::{Data, Recovery, VOLUMES};
-use crate::client::{Client, WATCHING, decode};
+use crate::client::{Client, WATCH_RETRY, decode};
 use crate::console::Console;
 use crate::output::clean;
 use crate::wait;
@@ -56,7 +56,7 @@ pub async fn restore(
                     for text in result.unwrap_or_default().warnings {
                         console.note(format!("warning: {name}: {}", clean(&text)));
                     }
-                    wait::judge(&ended)
+                    wait::require_success(&ended)
                 }
                 Err(error) => Err(error),
             };
@@ -68,7 +68,7 @@ pub async fn restore(
 
 async fn running_restores(client: &Client) -> Result<BTreeMap<Name, OperationId>> {
     let request = OperationsRequest { ended_too: false };
-    let view = client.call(WATCHING, async |mut control| control.operations(request).await).await?;
+    let view = client.call(WATCH_RETRY, async |mut control| control.operations(request).await).await?;
     let all: Vec<OperationView> = decode(&view)?;
     Ok(all.into_iter().filter(|one| one.kind == "restore").map(|one| (one.service, one.id)).collect())
 }
@@ -80,6 +80,7 @@ async fn start(client: &Client, service: &Name, data: &Data) -> Result<Operation
         Data::Restore { source, .. } => request.source_json = serde_json::to_vec(source)?.into(),
         Data::Empty { .. } | Data::Unusable { .. } => request.empty = true,
     }
-    let started = client.call(WATCHING, async |mut control| control.restore(request.clone()).await).await?;
+    let started =
+        client.call(WATCH_RETRY, async |mut control| control.restore(request.clone()).await).await?;
     Ok(OperationId(started.operation))
 }

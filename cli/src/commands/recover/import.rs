@@ -14,7 +14,7 @@ use muster_proto::control::ImportPlatformRequest;
 use serde::Serialize;
 
 use super::plan::Recovery;
-use crate::client::{Client, WATCHING, decode};
+use crate::client::{Client, WATCH_RETRY, decode};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::images::{build, lookup, recipes};
@@ -29,7 +29,9 @@ pub const CONTINUE: &str = "then run the same command again to continue";
 
 pub async fn call(client: &Client, step: &ImportStep) -> Result<ImportView> {
     let request = ImportPlatformRequest { caller: client.caller(), step: serde_json::to_vec(step)?.into() };
-    decode(&client.call(WATCHING, async |mut control| control.import_platform(request.clone()).await).await?)
+    decode(
+        &client.call(WATCH_RETRY, async |mut control| control.import_platform(request.clone()).await).await?,
+    )
 }
 
 /// Each step can be repeated until the spec is applied, which is the last one.

@@ -17,8 +17,8 @@ use muster_model::spec::{BackupSpec, Repository};
 use self::plan::Recovery;
 use crate::app::App;
 use crate::args::{CreateArgs, RecoverArgs};
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client};
 use crate::exit::{self, Exit, Failure};
 use crate::provision;
 use crate::ssh::destination::Overrides;
@@ -58,7 +58,7 @@ async fn recover(app: &App, args: &RecoverArgs) -> Result<Exit> {
     } else {
         "It takes over the repository: if the original still runs, its backups stop."
     };
-    app.agree(Care::Disruptive, &format!("Recover platform {}? {effect}", recovery.export.spec.platform))?;
+    app.confirm(Risk::Disruptive, &format!("Recover platform {}? {effect}", recovery.export.spec.platform))?;
     if let Some(servers) = &servers {
         establish(app, servers, &recovery).await?;
     }
@@ -120,7 +120,7 @@ async fn establish(app: &App, servers: &CreateArgs, recovery: &Recovery) -> Resu
 
 /// Whether an earlier run has applied the spec. Refuses a platform with another name or with services of its own.
 async fn is_imported(client: &Client, recovery: &Recovery) -> Result<bool> {
-    let (present, wanted) = (client.status(PATIENCE).await?.platform, &recovery.export.spec.platform);
+    let (present, wanted) = (client.status(CALL_RETRY).await?.platform, &recovery.export.spec.platform);
     let progress = import::call(client, &ImportStep::Status).await?;
     let is_ours = progress
         .origin
@@ -141,7 +141,7 @@ async fn finish(app: &App, client: &Client, recovery: &Recovery) -> Result<Exit>
     let console = &app.console;
     let undeployed = import::undeployed(client, console, recovery).await?;
     let results = data::restore(client, console, recovery, &undeployed).await?;
-    let view = client.status(PATIENCE).await?;
+    let view = client.status(CALL_RETRY).await?;
     let mut attempted = results.iter().filter(|(name, _)| !undeployed.contains_key(*name));
     let failed = attempted.find_map(|(name, result)| Some((name, result.as_ref().err()?)));
     let settled = match failed {

@@ -182,8 +182,8 @@ async fn server_with_docker(app: &App, args: &RecoverArgs) -> Result<Server> {
             let message = format!("reading the repository needs Docker on this machine or on {label}");
             return Err(Failure::new(Exit::Refused, message).hint("install it, or omit --check").into());
         }
-        app.agree(
-            crate::ask::Care::Disruptive,
+        app.confirm(
+            crate::ask::Risk::Disruptive,
             &format!("Install Docker on {label} to read the repository?"),
         )?;
         install::prepare(&server, &Payload::read()?, &Board::new(&app.console)).await?;

@@ -13,8 +13,8 @@ use serde_json::json;
 
 use crate::app::App;
 use crate::args::SetSecretArgs;
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
 use crate::output::clean;
@@ -67,7 +67,7 @@ pub async fn rotate(app: &App, client: &Client, name: &Name, detach: bool) -> Re
     let question = format!(
         "Rotate secret {name}, used by {users}? The old value is deleted, so data encrypted with it becomes unreadable."
     );
-    app.agree(Care::Destructive(name.as_str()), &question)?;
+    app.confirm(Risk::Destructive(name.as_str()), &question)?;
     let before = Before::read(client).await?;
     let index = store(client, name, None).await?.unwrap_or_default();
     let mut text = format!("Rotated secret {name}.");
@@ -84,8 +84,10 @@ pub async fn rotate(app: &App, client: &Client, name: &Name, detach: bool) -> Re
 pub async fn get(app: &App, (first, rest): &(Name, String)) -> Result<Exit> {
     let name = if rest.is_empty() { first.to_string() } else { format!("{first}/{rest}") };
     let request = SecretRequest { caller: None, name: name.clone() };
-    let reply =
-        app.client()?.call(PATIENCE, async |mut control| control.read_secret(request.clone()).await).await?;
+    let reply = app
+        .client()?
+        .call(CALL_RETRY, async |mut control| control.read_secret(request.clone()).await)
+        .await?;
     if app.console.is_json() {
         app.console.json(&json!({ "name": name, "value": String::from_utf8_lossy(&reply.value) }))?;
     } else {
@@ -99,13 +101,13 @@ pub async fn remove(app: &App, name: &Name) -> Result<Exit> {
     let client = app.client()?;
     // Otherwise the coordinator refuses, and says why.
     if declaration(&client, name).await?.is_some_and(|it| it.source == SecretSource::Undeclared) {
-        app.agree(
-            Care::Destructive(name.as_str()),
+        app.confirm(
+            Risk::Destructive(name.as_str()),
             &format!("Delete secret {name}? Its value cannot be restored."),
         )?;
     }
     let request = SecretRequest { caller: client.caller(), name: name.to_string() };
-    client.call(PATIENCE, async |mut control| control.remove_secret(request.clone()).await).await?;
+    client.call(CALL_RETRY, async |mut control| control.remove_secret(request.clone()).await).await?;
     done(app, &json!({ "name": name }), &format!("Deleted secret {name}."))
 }
 
@@ -132,7 +134,8 @@ pub async fn store(client: &Client, name: &Name, value: Option<Vec<u8>>) -> Resu
         generate: value.is_none(),
         value: value.unwrap_or_default().into(),
     };
-    let reply = client.call(PATIENCE, async |mut control| control.set_secret(request.clone()).await).await?;
+    let reply =
+        client.call(CALL_RETRY, async |mut control| control.set_secret(request.clone()).await).await?;
     Ok((reply.index > 0).then_some(LogIndex(reply.index)))
 }
 

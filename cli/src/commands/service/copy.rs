@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::app::App;
-use crate::ask::Care;
-use crate::client::PATIENCE;
+use crate::ask::Risk;
+use crate::client::CALL_RETRY;
 use crate::commands::{exec, status};
 use crate::exit::{Exit, Failure};
 use crate::output::clean;
@@ -34,16 +34,16 @@ struct Pass {
 }
 
 pub async fn run(app: &App, source: &Name, target: &Name, is_final: bool, overwrite: bool) -> Result<Exit> {
-    let slot = copier(&app.client()?.status(PATIENCE).await?, source, target)?;
+    let slot = copier(&app.client()?.status(CALL_RETRY).await?, source, target)?;
     if overwrite {
         let question =
             format!("Overwrite objects that others wrote to {target}? The final pass also deletes them.");
-        app.agree(Care::Destructive(target.as_str()), &question)?;
+        app.confirm(Risk::Destructive(target.as_str()), &question)?;
     } else if is_final {
         let question = format!(
             "Are all writers of {source} stopped? Objects that it no longer has are deleted from {target}."
         );
-        app.agree(Care::Disruptive, &question)?;
+        app.confirm(Risk::Disruptive, &question)?;
     }
     let flags = [("--final", is_final), ("--overwrite", overwrite)].into_iter().filter(|(_, given)| *given);
     let argv = ["muster-copy", source.as_str()].into_iter().chain(flags.map(|(flag, _)| flag));

@@ -8,8 +8,8 @@ use muster_model::view::JobView;
 use serde_json::json;
 
 use crate::app::App;
-use crate::ask::Care;
-use crate::client::{Client, WATCHING};
+use crate::ask::Risk;
+use crate::client::{Client, WATCH_RETRY};
 use crate::commands::{op, status};
 use crate::exit::{Exit, Failure};
 use crate::output::clean;
@@ -17,7 +17,7 @@ use crate::output::clean;
 const POLL: Duration = Duration::from_millis(500);
 
 pub async fn run(app: &App, job: &Name, detach: bool) -> Result<Exit> {
-    app.agree(Care::Disruptive, &format!("Run job {job} now?"))?;
+    app.confirm(Risk::Disruptive, &format!("Run job {job} now?"))?;
     let client = app.client()?;
     let request = op::request("run", job.as_str(), String::new(), None);
     if let Err(error) = op::start(&client, request.clone()).await {
@@ -47,6 +47,6 @@ pub async fn run(app: &App, job: &Name, detach: bool) -> Result<Exit> {
 }
 
 async fn fetch(client: &Client, job: &Name) -> Result<JobView> {
-    let view = client.status(WATCHING).await?;
+    let view = client.status(WATCH_RETRY).await?;
     Ok(status::find(&view, job)?.job.clone().unwrap_or_default())
 }

@@ -9,21 +9,21 @@ use super::explained;
 use crate::age::utc;
 use crate::app::App;
 use crate::args::RollbackArgs;
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE, decode};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::commands::op;
 use crate::exit::Exit;
 use crate::images::lookup::is_unknown_call;
 use crate::output::{Table, Tone, clean};
 use crate::pages;
 
-pub async fn fetch(client: &Client, service: &Name, patience: std::time::Duration) -> Result<HistoryView> {
+pub async fn fetch(client: &Client, service: &Name, retry_for: std::time::Duration) -> Result<HistoryView> {
     let request = HistoryRequest { service: service.to_string() };
-    decode(&client.call(patience, async |mut control| control.history(request.clone()).await).await?)
+    decode(&client.call(retry_for, async |mut control| control.history(request.clone()).await).await?)
 }
 
 pub async fn history(app: &App, service: &Name) -> Result<Exit> {
-    let view = fetch(&app.client()?, service, PATIENCE).await?;
+    let view = fetch(&app.client()?, service, CALL_RETRY).await?;
     if app.console.is_json() {
         return app.console.json(&view).map(|()| Exit::Ok);
     }
@@ -63,20 +63,21 @@ pub async fn roll_back(app: &App, args: &RollbackArgs) -> Result<Exit> {
         ..plain.clone()
     };
     let operation = op::request("rollback", service.as_str(), String::new(), None);
-    let plan: RollbackView =
-        match client.call(PATIENCE, async |mut control| control.plan_rollback(request.clone()).await).await {
-            Ok(view) => decode(&view)?,
-            // Coordinators before 0.3.0 have no preview.
-            Err(status) if is_unknown_call(&status) && request == plain => {
-                app.agree(
-                    Care::Disruptive,
-                    &format!("Roll {service} back to its previous revision, including its routes?"),
-                )?;
-                return op::follow(app, &client, op::start(&client, operation).await?, args.wait.detach)
-                    .await;
-            }
-            Err(status) => return Err(explained(&client, &operation, status.into()).await),
-        };
+    let plan: RollbackView = match client
+        .call(CALL_RETRY, async |mut control| control.plan_rollback(request.clone()).await)
+        .await
+    {
+        Ok(view) => decode(&view)?,
+        // Coordinators before 0.3.0 have no preview.
+        Err(status) if is_unknown_call(&status) && request == plain => {
+            app.confirm(
+                Risk::Disruptive,
+                &format!("Roll {service} back to its previous revision, including its routes?"),
+            )?;
+            return op::follow(app, &client, op::start(&client, operation).await?, args.wait.detach).await;
+        }
+        Err(status) => return Err(explained(&client, &operation, status.into()).await),
+    };
     if let Some(to) = plan.to {
         app.console.note(format!(
             "From revision {} to {to}:\n{}",
@@ -86,8 +87,10 @@ pub async fn roll_back(app: &App, args: &RollbackArgs) -> Result<Exit> {
     }
     plan.notes.iter().for_each(|note| app.console.note(format!("note: {}", clean(note))));
     match plan.to {
-        Some(to) => app.agree(Care::Disruptive, &format!("Roll {service} back to revision {to}?"))?,
-        None if plan.resumes => app.agree(Care::Disruptive, &format!("Resume the rollback of {service}?"))?,
+        Some(to) => app.confirm(Risk::Disruptive, &format!("Roll {service} back to revision {to}?"))?,
+        None if plan.resumes => {
+            app.confirm(Risk::Disruptive, &format!("Resume the rollback of {service}?"))?
+        }
         None => return op::follow(app, &client, OperationId(0), false).await,
     }
     let request = RollbackRequest {
@@ -96,6 +99,7 @@ pub async fn roll_back(app: &App, args: &RollbackArgs) -> Result<Exit> {
         to: plan.to.map_or(0, |to| to.0),
         ..request
     };
-    let started = client.call(PATIENCE, async |mut control| control.rollback(request.clone()).await).await?;
+    let started =
+        client.call(CALL_RETRY, async |mut control| control.rollback(request.clone()).await).await?;
     op::follow(app, &client, OperationId(started.operation), args.wait.detach).await
 }

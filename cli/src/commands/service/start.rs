@@ -7,7 +7,7 @@ use anyhow::Result;
 use muster_model::ids::Name;
 
 use crate::app::App;
-use crate::client::PATIENCE;
+use crate::client::CALL_RETRY;
 use crate::commands::op;
 use crate::exit::Exit;
 use crate::wait::{self, Before};
@@ -18,7 +18,7 @@ const START_WAIT: Duration = Duration::from_secs(600);
 /// Nothing is interrupted, so no confirmation is needed.
 pub async fn start(app: &App, service: &Name, detach: bool) -> Result<Exit> {
     let client = app.client()?;
-    let index = client.status(PATIENCE).await?.index;
+    let index = client.status(CALL_RETRY).await?.index;
     let before = Before::read(&client).await?;
     let request = op::request("start", service.as_str(), String::new(), None);
     if let Err(error) = op::start(&client, request.clone()).await {

@@ -9,8 +9,8 @@ use muster_model::view::{MajorUpgradeView, OperationState, OperationView};
 use muster_proto::control::UpgradeServiceRequest;
 
 use crate::app::App;
-use crate::ask::Care;
-use crate::client::{Client, PATIENCE, decode};
+use crate::ask::Risk;
+use crate::client::{CALL_RETRY, Client, decode};
 use crate::commands::op;
 use crate::exit::Exit;
 use crate::images::{build, lookup};
@@ -26,15 +26,15 @@ pub async fn run(app: &App, service: &Name, to: String, rehearse: bool, detach: 
     let request = UpgradeServiceRequest { caller: None, service: service.to_string(), to, rehearse };
     let upgrade = preview(&client, &request).await?;
     if !rehearse {
-        app.agree(Care::Disruptive, &question(&upgrade))?;
+        app.confirm(Risk::Disruptive, &question(&upgrade))?;
     }
     let images = lookup::of_own(&client, upgrade.images.clone()).await;
     images.warnings.iter().for_each(|warning| console.note(clean(warning)));
     build::missing(&client, console, &images).await.context("the upgrade was not started")?;
-    let (index, before) = (client.status(PATIENCE).await?.index, Before::read(&client).await?);
+    let (index, before) = (client.status(CALL_RETRY).await?.index, Before::read(&client).await?);
     let request = UpgradeServiceRequest { caller: client.caller(), ..request };
     let started =
-        client.call(PATIENCE, async |mut control| control.upgrade_service(request.clone()).await).await?;
+        client.call(CALL_RETRY, async |mut control| control.upgrade_service(request.clone()).await).await?;
     let id = OperationId(started.operation);
     if detach {
         return op::follow(app, &client, id, true).await;
@@ -47,7 +47,7 @@ pub async fn run(app: &App, service: &Name, to: String, rehearse: bool, detach: 
     if console.is_json() {
         console.json(&view)?;
     }
-    wait::judge(&view)?;
+    wait::require_success(&view)?;
     if !console.is_json() {
         console.say(match rehearse {
             true => rehearsed(&preview(&client, &request).await.unwrap_or(upgrade)),
@@ -58,7 +58,7 @@ pub async fn run(app: &App, service: &Name, to: String, rehearse: bool, detach: 
 }
 
 async fn preview(client: &Client, request: &UpgradeServiceRequest) -> Result<MajorUpgradeView> {
-    decode(&client.call(PATIENCE, async |mut control| control.plan_upgrade(request.clone()).await).await?)
+    decode(&client.call(CALL_RETRY, async |mut control| control.plan_upgrade(request.clone()).await).await?)
 }
 
 fn question(upgrade: &MajorUpgradeView) -> String {

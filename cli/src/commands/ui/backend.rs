@@ -17,7 +17,7 @@ use muster_ui::{Action, Backend, DrillResult, LogLine};
 use serde::de::DeserializeOwned;
 use tonic::{Response, Status};
 
-use crate::client::{Client, Control, PATIENCE, collect, decode};
+use crate::client::{CALL_RETRY, Client, Control, collect, decode};
 use crate::commands::service::revisions;
 use crate::commands::{activity, drill, events, logs, op};
 use crate::console::Console;
@@ -117,7 +117,7 @@ impl Backend for Coordinators {
                 let request =
                     RollbackRequest { caller: client.caller(), from: from.0, ..rollback(&service, to) };
                 let started = client
-                    .call(PATIENCE, async |mut control| control.rollback(request.clone()).await)
+                    .call(CALL_RETRY, async |mut control| control.rollback(request.clone()).await)
                     .await?;
                 Ok(OperationId(started.operation))
             }

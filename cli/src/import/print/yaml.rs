@@ -125,7 +125,7 @@ fn text_of(value: &Setting) -> String {
 
 fn needs_escape(c: char) -> bool {
     c.is_control()
-        || muster_runtime::telemetry::steers(c)
+        || muster_runtime::telemetry::is_control_or_bidi(c)
         || ['\u{2028}', '\u{2029}', '\u{feff}', '\u{fffe}', '\u{ffff}'].contains(&c)
 }
 

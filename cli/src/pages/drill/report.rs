@@ -30,7 +30,7 @@ pub struct DrillReport {
     pub(super) trimmed: bool,
     /// All thresholds were met.
     pub passed: bool,
-    /// Thresholds that were not.
+    /// The thresholds that were missed.
     pub missed: Vec<String>,
     /// Why it did not complete.
     pub failure: Option<String>,

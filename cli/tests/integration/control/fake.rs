@@ -1,4 +1,4 @@
-//! A coordinator that answers what a test told it to: real TLS, real gRPC, no platform behind it.
+//! A fake coordinator that serves scripted responses over real TLS and gRPC.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use muster_proto::identity::identity_server::{Identity, IdentityServer};
 use muster_proto::identity::{HelloReply, HelloRequest, JoinReply, JoinRequest, RenewReply, RenewRequest};
 use muster_runtime::access::{Access, AccessTable, Revocations, Rule};
 use muster_runtime::audit::{Audit, Refusal};
-use muster_runtime::ca::{Ca, LEAF_LIFE};
+use muster_runtime::ca::{Ca, LEAF_LIFETIME};
 use muster_runtime::certificate::PeerCertificate;
 use muster_runtime::clock::SystemClock;
 use muster_runtime::context::Context;
@@ -36,39 +36,39 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
-/// What the coordinators of one test share: what they answer, and what they heard.
+/// The responses and recorded requests that all coordinators of a test share.
 #[derive(Default)]
 pub struct Script {
-    /// Answers of `Plan`; the last one stays.
+    /// The response to `Plan`.
     pub plan: Option<PlanReply>,
-    /// Answers of `Apply`, one each; then index 813.
+    /// Successive responses to `Apply`. Later calls succeed with index 813.
     pub apply: VecDeque<Result<PlanReply, Status>>,
-    /// Views of `Status`, one each; the last one stays.
+    /// Successive responses to `Status`. The last one repeats.
     pub status: VecDeque<PlatformView>,
-    /// Views of `Operation`, one each; the last one stays.
+    /// Successive responses to `Operation`. The last one repeats.
     pub operation: VecDeque<OperationView>,
-    /// All of `Operations`.
+    /// The response to `Operations`.
     pub operations: Vec<OperationView>,
-    /// All of `Coordinators`.
+    /// The response to `Coordinators`.
     pub group: Vec<CoordinatorDetail>,
-    /// All of `Events`.
+    /// The response to `Events`.
     pub events: Vec<EventView>,
-    /// Every change that was asked for: what, client, serial.
+    /// The description, client id and serial of each requested change.
     pub changes: Vec<(String, String, u64)>,
-    /// The coordinator that leads, for the others' hint.
+    /// The leader, to which the other coordinators redirect.
     pub leader: Option<String>,
-    /// What they call it, if that is not where it is reached from here.
+    /// The leader's advertised address, if it differs from the one that the test reaches.
     pub leader_named: Option<String>,
-    /// Who answered logs.
+    /// The coordinators that served logs.
     pub logs_from: Vec<String>,
-    /// Renewals answered with these coordinators.
+    /// The coordinators that a renewal returns.
     pub coordinators: Vec<String>,
     pub renewals: usize,
-    /// One that answers and agrees on nothing, since it does not reach the others.
-    pub cut_off: Option<String>,
-    /// Why no operation is started.
+    /// A coordinator that responds but has no quorum.
+    pub partitioned: Option<String>,
+    /// The error that `StartOperation` returns.
     pub refusal: Option<Status>,
-    /// What a hello says of the CAs. A rotation is done by the time that they are asked for.
+    /// The CA fingerprint that `Hello` returns. The `Ca` call reports the rotation as complete.
     pub ca_mark: String,
     /// The typed parameter of every `StartOperation`.
     pub parameters: Vec<Option<start_operation_request::Parameter>>,
@@ -88,15 +88,15 @@ pub struct World {
 }
 
 #[derive(Debug)]
-struct Nobody;
+struct NoRevocations;
 
-impl Revocations for Nobody {
+impl Revocations for NoRevocations {
     fn is_revoked(&self, _: &PeerCertificate) -> bool {
         false
     }
 }
 
-impl Audit for Nobody {
+impl Audit for NoRevocations {
     fn refused(&self, _: &Refusal) {}
 }
 
@@ -105,7 +105,7 @@ pub fn name(text: &str) -> Name {
 }
 
 impl World {
-    /// So many coordinators; the context knows the first `known` of them.
+    /// Starts `count` coordinators. The context lists the first `known` of them.
     pub async fn new(count: usize, known: usize) -> Self {
         let clock = SystemClock::shared();
         let ca = Arc::new(Ca::create(&name("shop"), clock.now_ms()).unwrap());
@@ -117,8 +117,12 @@ impl World {
         let dir = tempfile::tempdir().unwrap();
         let context = dir.path().join("operator.json");
         let key = NodeKey::generate().unwrap();
-        let issued =
-            ca.issue(&key.csr(&name("ann")).unwrap(), &who(Role::Admin, "ann"), LEAF_LIFE, clock.now_ms());
+        let issued = ca.issue(
+            &key.csr(&name("ann")).unwrap(),
+            &who(Role::Admin, "ann"),
+            LEAF_LIFETIME,
+            clock.now_ms(),
+        );
         Context {
             platform: name("shop"),
             endpoints: addresses[..known].to_vec(),
@@ -142,17 +146,17 @@ impl World {
         path.to_str().unwrap().to_owned()
     }
 
-    /// The context was not used for months.
+    /// Gives the context an expired certificate.
     pub fn expire(&self) {
         let mut context = Context::load(&self.context).unwrap();
         let csr = NodeKey::from_pem(context.key_pem.expose()).unwrap().csr(&name("ann")).unwrap();
-        let long_ago = SystemClock::shared().now_ms() - 3 * LEAF_LIFE.as_millis() as u64;
-        let issued = self.ca.issue(&csr, &who(Role::Admin, "ann"), LEAF_LIFE, long_ago);
+        let long_ago = SystemClock::shared().now_ms() - 3 * LEAF_LIFETIME.as_millis() as u64;
+        let issued = self.ca.issue(&csr, &who(Role::Admin, "ann"), LEAF_LIFETIME, long_ago);
         context.certificate_pem = issued.unwrap().pem;
         context.store(&self.context).unwrap();
     }
 
-    /// The context has followed a rotation that is about to end: it trusts the CA before, too.
+    /// Makes the context trust a second CA, as it does just before a rotation ends.
     pub fn rotating(&self) {
         let mut context = Context::load(&self.context).unwrap();
         context.ca_pem += Ca::create(&name("shop"), SystemClock::shared().now_ms()).unwrap().pem();
@@ -160,9 +164,9 @@ impl World {
         context.store(&self.context).unwrap();
     }
 
-    /// The exit code when nobody reads what is printed.
-    pub async fn unread(&self, words: &[&str]) -> Exit {
-        muster_cli::run(self.parsed(words), Console::buffered(Format::Table, "").0.unread()).await
+    /// Runs a command whose standard output is a closed pipe.
+    pub async fn with_closed_stdout(&self, words: &[&str]) -> Exit {
+        muster_cli::run(self.parsed(words), Console::buffered(Format::Table, "").0.with_closed_stdout()).await
     }
 
     fn parsed(&self, words: &[&str]) -> Cli {
@@ -172,11 +176,11 @@ impl World {
 
     /// Runs a command: exit code, standard output, standard error.
     pub async fn run(&self, words: &[&str]) -> (Exit, String, String) {
-        self.typed("", words).await
+        self.run_with_input("", words).await
     }
 
-    /// The same with something on standard input.
-    pub async fn typed(&self, input: &'static str, words: &[&str]) -> (Exit, String, String) {
+    /// Runs a command with `input` on standard input.
+    pub async fn run_with_input(&self, input: &'static str, words: &[&str]) -> (Exit, String, String) {
         let cli = self.parsed(words);
         let (console, out, err) = Console::buffered(cli.globals.output, input);
         let exit = muster_cli::run(cli, console).await;
@@ -193,7 +197,7 @@ async fn start(tasks: &TaskGroup, ca: &Arc<Ca>, script: &Shared) -> String {
     let clock = SystemClock::shared();
     let key = NodeKey::generate().unwrap();
     let csr = key.csr(&name("c1")).unwrap();
-    let issued = ca.issue(&csr, &who(Role::Coordinator, "1"), LEAF_LIFE, clock.now_ms()).unwrap();
+    let issued = ca.issue(&csr, &who(Role::Coordinator, "1"), LEAF_LIFETIME, clock.now_ms()).unwrap();
     let credentials = Credentials::new(&key, &issued.pem, ca.pem()).unwrap();
     let trust = Arc::new(Trust::new(name("shop"), &[ca.pem()]).unwrap());
     let tls = Tls::new(Some(credentials), trust, Arc::<PinnedKeys>::default(), Arc::clone(&clock));
@@ -228,10 +232,10 @@ async fn start(tasks: &TaskGroup, ca: &Arc<Ca>, script: &Shared) -> String {
     ];
     let access = Access {
         table: AccessTable::new(&rows).unwrap(),
-        revocations: Arc::new(Nobody),
+        revocations: Arc::new(NoRevocations),
         pins: Arc::clone(tls.pins()),
         clock,
-        audit: Arc::new(Nobody),
+        audit: Arc::new(NoRevocations),
     };
     let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -249,8 +253,8 @@ struct Fake {
     ca: Arc<Ca>,
 }
 
-type Answer<T> = Result<Response<T>, Status>;
-type Many<T> = std::pin::Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type RpcResult<T> = Result<Response<T>, Status>;
+type ResponseStream<T> = std::pin::Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 pub fn view(value: &impl serde::Serialize) -> View {
     View { json: serde_json::to_vec(value).unwrap().into() }
@@ -265,7 +269,7 @@ fn next<T: Clone>(queue: &mut VecDeque<T>) -> Result<T, Status> {
     first.ok_or_else(|| Status::internal("the test did not say what to answer"))
 }
 
-fn many<T: Send + 'static>(all: Vec<T>) -> Response<Many<T>> {
+fn many<T: Send + 'static>(all: Vec<T>) -> Response<ResponseStream<T>> {
     Response::new(Box::pin(tokio_stream::iter(all.into_iter().map(Ok))))
 }
 
@@ -274,13 +278,13 @@ impl Fake {
         self.script.lock().unwrap()
     }
 
-    /// Whether it may speak for the others.
-    fn agreed(&self) -> Result<(), Status> {
-        let alone = self.script().cut_off.as_ref() == Some(&self.address);
+    /// Fails if this coordinator has no quorum.
+    fn require_quorum(&self) -> Result<(), Status> {
+        let alone = self.script().partitioned.as_ref() == Some(&self.address);
         if alone { Err(Status::unavailable("no leader with a quorum answered in time")) } else { Ok(()) }
     }
 
-    fn heard(&self, what: impl Into<String>, caller: Option<Caller>) {
+    fn record_change(&self, what: impl Into<String>, caller: Option<Caller>) {
         let caller = caller.expect("every change names its caller");
         self.script().changes.push((what.into(), caller.client, caller.serial));
     }
@@ -288,7 +292,7 @@ impl Fake {
 
 #[tonic::async_trait]
 impl Identity for Fake {
-    async fn hello(&self, request: Request<HelloRequest>) -> Answer<HelloReply> {
+    async fn hello(&self, request: Request<HelloRequest>) -> RpcResult<HelloReply> {
         assert!(reads_typed_reasons(request.metadata()));
         assert!(request.into_inner().program.starts_with("muster "));
         Ok(Response::new(HelloReply {
@@ -298,14 +302,15 @@ impl Identity for Fake {
         }))
     }
 
-    async fn join(&self, _: Request<JoinRequest>) -> Answer<JoinReply> {
+    async fn join(&self, _: Request<JoinRequest>) -> RpcResult<JoinReply> {
         Err(Status::unimplemented(""))
     }
 
-    async fn renew(&self, request: Request<RenewRequest>) -> Answer<RenewReply> {
-        self.agreed()?;
+    async fn renew(&self, request: Request<RenewRequest>) -> RpcResult<RenewReply> {
+        self.require_quorum()?;
         let csr = request.into_inner().csr_pem;
-        let issued = self.ca.issue(&csr, &who(Role::Admin, "ann"), LEAF_LIFE, SystemClock::shared().now_ms());
+        let issued =
+            self.ca.issue(&csr, &who(Role::Admin, "ann"), LEAF_LIFETIME, SystemClock::shared().now_ms());
         let mut script = self.script();
         script.renewals += 1;
         let endpoint = |address: &String| muster_proto::identity::Endpoint {
@@ -323,29 +328,29 @@ impl Identity for Fake {
 
 #[tonic::async_trait]
 impl Control for Fake {
-    type EventsStream = Many<View>;
-    type LogsStream = Many<LogData>;
-    type RehearseStream = Many<View>;
-    type AuditStream = Many<View>;
-    type ExecStream = Many<ExecOutput>;
-    type RunStream = Many<ExecOutput>;
-    type ReadDataStream = Many<ExecOutput>;
-    type TunnelStream = Many<TunnelOutput>;
+    type EventsStream = ResponseStream<View>;
+    type LogsStream = ResponseStream<LogData>;
+    type RehearseStream = ResponseStream<View>;
+    type AuditStream = ResponseStream<View>;
+    type ExecStream = ResponseStream<ExecOutput>;
+    type RunStream = ResponseStream<ExecOutput>;
+    type ReadDataStream = ResponseStream<ExecOutput>;
+    type TunnelStream = ResponseStream<TunnelOutput>;
 
-    async fn status(&self, request: Request<StatusRequest>) -> Answer<View> {
+    async fn status(&self, request: Request<StatusRequest>) -> RpcResult<View> {
         assert!(reads_typed_reasons(request.metadata()));
-        self.agreed()?;
+        self.require_quorum()?;
         Ok(Response::new(view(&next(&mut self.script().status)?)))
     }
 
-    async fn plan(&self, _: Request<SpecRequest>) -> Answer<PlanReply> {
+    async fn plan(&self, _: Request<SpecRequest>) -> RpcResult<PlanReply> {
         let plan = self.script().plan.clone();
         plan.map(Response::new).ok_or_else(|| Status::internal("no plan"))
     }
 
-    async fn apply(&self, request: Request<SpecRequest>) -> Answer<PlanReply> {
+    async fn apply(&self, request: Request<SpecRequest>) -> RpcResult<PlanReply> {
         let request = request.into_inner();
-        self.heard(format!("apply at {}: {}", request.at, request.yaml), request.caller);
+        self.record_change(format!("apply at {}: {}", request.at, request.yaml), request.caller);
         let scripted = self.script().apply.pop_front();
         match scripted {
             Some(answer) => answer.map(Response::new),
@@ -356,13 +361,13 @@ impl Control for Fake {
         }
     }
 
-    async fn events(&self, request: Request<EventsRequest>) -> Answer<Self::EventsStream> {
+    async fn events(&self, request: Request<EventsRequest>) -> RpcResult<Self::EventsStream> {
         let from = request.into_inner().from;
         let events = self.script().events.clone();
         Ok(many(events.iter().filter(|event| event.index.0 >= from).map(view).collect()))
     }
 
-    async fn logs(&self, _: Request<LogsRequest>) -> Answer<Self::LogsStream> {
+    async fn logs(&self, _: Request<LogsRequest>) -> RpcResult<Self::LogsStream> {
         let mut script = self.script();
         script.logs_from.push(self.address.clone());
         match &script.leader {
@@ -376,8 +381,8 @@ impl Control for Fake {
         }
     }
 
-    /// Says what it was asked to run, then every word that it hears.
-    async fn exec(&self, request: Request<Streaming<ExecInput>>) -> Answer<Self::ExecStream> {
+    /// Prints the requested command, then echoes its input.
+    async fn exec(&self, request: Request<Streaming<ExecInput>>) -> RpcResult<Self::ExecStream> {
         let mut from = request.into_inner();
         let begin = from.message().await?.and_then(|first| first.begin).unwrap();
         let data = format!("{} {}\n", begin.slot, begin.argv.join(" ")).into();
@@ -391,69 +396,69 @@ impl Control for Fake {
         Ok(Response::new(Box::pin(said)))
     }
 
-    async fn run(&self, _: Request<Streaming<ExecInput>>) -> Answer<Self::RunStream> {
+    async fn run(&self, _: Request<Streaming<ExecInput>>) -> RpcResult<Self::RunStream> {
         Err(Status::unimplemented("no test starts a container"))
     }
 
-    async fn top(&self, _: Request<StatusRequest>) -> Answer<View> {
+    async fn top(&self, _: Request<StatusRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("no test measures members"))
     }
 
-    async fn set_scheduling(&self, request: Request<SetSchedulingRequest>) -> Answer<Changed> {
+    async fn set_scheduling(&self, request: Request<SetSchedulingRequest>) -> RpcResult<Changed> {
         let request = request.into_inner();
-        self.heard(format!("{} {}", request.host, request.scheduling), request.caller);
+        self.record_change(format!("{} {}", request.host, request.scheduling), request.caller);
         Ok(Response::new(Changed { index: 9 }))
     }
 
-    async fn remove_host(&self, request: Request<RemoveHostRequest>) -> Answer<Changed> {
+    async fn remove_host(&self, request: Request<RemoveHostRequest>) -> RpcResult<Changed> {
         let request = request.into_inner();
-        self.heard(format!("remove host {}", request.host), request.caller);
+        self.record_change(format!("remove host {}", request.host), request.caller);
         Ok(Response::new(Changed { index: 9 }))
     }
 
-    async fn start_operation(&self, request: Request<StartOperationRequest>) -> Answer<Started> {
+    async fn start_operation(&self, request: Request<StartOperationRequest>) -> RpcResult<Started> {
         let request = request.into_inner();
         let what = format!("{} {} {} {}", request.kind, request.service, request.slot, request.argument);
-        self.heard(what, request.caller);
+        self.record_change(what, request.caller);
         self.script().parameters.push(request.parameter);
         if let Some(status) = self.script().refusal.clone() {
             return Err(status);
         }
-        // As if every image were the present one.
+        // The tag `same` stands for an unchanged image.
         let operation = if request.argument.ends_with(":same") { 0 } else { 9 };
         Ok(Response::new(Started { operation, advice: String::new() }))
     }
 
-    async fn steer_operation(&self, request: Request<SteerOperationRequest>) -> Answer<Changed> {
+    async fn steer_operation(&self, request: Request<SteerOperationRequest>) -> RpcResult<Changed> {
         let request = request.into_inner();
-        let told = format!("{} {} {}", request.verb, request.operation, request.question);
-        self.heard(told.trim_end(), request.caller);
+        let requested = format!("{} {} {}", request.verb, request.operation, request.question);
+        self.record_change(requested.trim_end(), request.caller);
         Ok(Response::new(Changed { index: 1 }))
     }
 
-    async fn operation(&self, _: Request<OperationRequest>) -> Answer<View> {
+    async fn operation(&self, _: Request<OperationRequest>) -> RpcResult<View> {
         Ok(Response::new(view(&next(&mut self.script().operation)?)))
     }
 
-    async fn operations(&self, _: Request<OperationsRequest>) -> Answer<View> {
+    async fn operations(&self, _: Request<OperationsRequest>) -> RpcResult<View> {
         Ok(Response::new(view(&self.script().operations)))
     }
 
-    async fn remove_service(&self, _: Request<RemoveServiceRequest>) -> Answer<Changed> {
+    async fn remove_service(&self, _: Request<RemoveServiceRequest>) -> RpcResult<Changed> {
         Ok(Response::new(Changed { index: 9 }))
     }
 
     /// Like a coordinator of 0.1, the access table denies this call.
-    async fn tunnel(&self, _: Request<Streaming<TunnelInput>>) -> Answer<Self::TunnelStream> {
+    async fn tunnel(&self, _: Request<Streaming<TunnelInput>>) -> RpcResult<Self::TunnelStream> {
         Err(Status::internal("the access table has no row for this call"))
     }
 
-    async fn conn(&self, _: Request<ConnRequest>) -> Answer<View> {
+    async fn conn(&self, _: Request<ConnRequest>) -> RpcResult<View> {
         let json = r#"[{"role":"write","url":"postgresql://a"},{"role":"write","url":"postgresql://b"}]"#;
         Ok(Response::new(View { json: json.into() }))
     }
 
-    async fn create_token(&self, _: Request<CreateTokenRequest>) -> Answer<Token> {
+    async fn create_token(&self, _: Request<CreateTokenRequest>) -> RpcResult<Token> {
         let coordinators = vec!["10.0.0.1:7400".to_owned(), "10.0.0.2:7400".to_owned()];
         Ok(Response::new(Token {
             token: "mt1.h.a.b".to_owned(),
@@ -462,28 +467,28 @@ impl Control for Fake {
         }))
     }
 
-    async fn operators(&self, _: Request<OperatorsRequest>) -> Answer<View> {
+    async fn operators(&self, _: Request<OperatorsRequest>) -> RpcResult<View> {
         let json = r#"[{"name":"ada","role":"admin","key":"0011","serial":"40","expires":4102444800000,"revoked":null},
             {"name":"eve","role":"viewer","key":"2233","serial":"41","expires":0,"revoked":"stolen"}]"#;
         Ok(Response::new(View { json: json.into() }))
     }
 
-    async fn revoke(&self, request: Request<RevokeRequest>) -> Answer<Revoked> {
+    async fn revoke(&self, request: Request<RevokeRequest>) -> RpcResult<Revoked> {
         let request = request.into_inner();
         let serials = if request.operator == "eve" { vec![] } else { vec!["40".to_owned()] };
         Ok(Response::new(Revoked { serials }))
     }
 
-    async fn issue_operator(&self, _: Request<IssueOperatorRequest>) -> Answer<Issued> {
+    async fn issue_operator(&self, _: Request<IssueOperatorRequest>) -> RpcResult<Issued> {
         Err(Status::unimplemented(""))
     }
 
-    async fn secrets(&self, _: Request<SecretsRequest>) -> Answer<View> {
+    async fn secrets(&self, _: Request<SecretsRequest>) -> RpcResult<View> {
         let json = r#"[{"name":"web/user-app","service":"web","version":2,"changed":0,"stops":false,"refused":false,"rotation":"open sessions stay"}]"#;
         Ok(Response::new(View { json: json.into() }))
     }
 
-    async fn explain(&self, _: Request<ExplainRequest>) -> Answer<View> {
+    async fn explain(&self, _: Request<ExplainRequest>) -> RpcResult<View> {
         if let Some(explanation) = &self.script().explanation {
             return Ok(Response::new(view(explanation)));
         }
@@ -491,44 +496,48 @@ impl Control for Fake {
         Ok(Response::new(View { json: json.into() }))
     }
 
-    async fn what_if(&self, _: Request<WhatIfRequest>) -> Answer<View> {
+    async fn what_if(&self, _: Request<WhatIfRequest>) -> RpcResult<View> {
         let json = r#"{"host":"h1","services":[],"control_plane":null}"#;
         Ok(Response::new(View { json: json.into() }))
     }
 
     type SaveSnapshotStream = tokio_stream::Empty<Result<SnapshotData, Status>>;
 
-    async fn save_snapshot(&self, _: Request<SaveSnapshotRequest>) -> Answer<Self::SaveSnapshotStream> {
+    async fn save_snapshot(&self, _: Request<SaveSnapshotRequest>) -> RpcResult<Self::SaveSnapshotStream> {
         Err(Status::unimplemented("no test saves one"))
     }
 
-    async fn settle_host(&self, _: Request<SettleHostRequest>) -> Answer<Changed> {
+    async fn settle_host(&self, _: Request<SettleHostRequest>) -> RpcResult<Changed> {
         Err(Status::unimplemented("no test settles one"))
     }
 
-    async fn adopt_service(&self, request: Request<AdoptServiceRequest>) -> Answer<Adopted> {
+    async fn adopt_service(&self, request: Request<AdoptServiceRequest>) -> RpcResult<Adopted> {
         let request = request.into_inner();
-        self.heard(format!("adopt {}", request.service), request.caller);
+        self.record_change(format!("adopt {}", request.service), request.caller);
         Ok(Response::new(Adopted { index: 9, made_anew: vec!["files/user-app".to_owned()] }))
     }
 
     async fn request_backup(
         &self,
         _: Request<muster_proto::control::RequestBackupRequest>,
-    ) -> Answer<Changed> {
+    ) -> RpcResult<Changed> {
         Err(Status::unimplemented("no test requests one"))
     }
 
-    async fn release_brake(&self, _: Request<ReleaseBrakeRequest>) -> Answer<Changed> {
+    async fn release_brake(&self, _: Request<ReleaseBrakeRequest>) -> RpcResult<Changed> {
         Err(Status::unimplemented("no test releases it"))
     }
 
-    async fn coordinators(&self, _: Request<CoordinatorsRequest>) -> Answer<View> {
+    async fn coordinators(&self, _: Request<CoordinatorsRequest>) -> RpcResult<View> {
         let coordinators = self.script().group.clone();
-        Ok(Response::new(view(&GroupView { agreed: self.agreed().is_ok(), last_log: 9, coordinators })))
+        Ok(Response::new(view(&GroupView {
+            agreed: self.require_quorum().is_ok(),
+            last_log: 9,
+            coordinators,
+        })))
     }
 
-    async fn ca(&self, _: Request<CaRequest>) -> Answer<View> {
+    async fn ca(&self, _: Request<CaRequest>) -> RpcResult<View> {
         self.script().ca_mark = mark(self.ca.pem());
         let (digest, long_ago) = (self.ca.digest().to_string(), Timestamp(0));
         let cas = vec![CaLine { digest, signs: true, made: long_ago, expires: long_ago }];
@@ -541,13 +550,13 @@ impl Control for Fake {
         })))
     }
 
-    async fn rotate_ca(&self, _: Request<RotateCaRequest>) -> Answer<Changed> {
+    async fn rotate_ca(&self, _: Request<RotateCaRequest>) -> RpcResult<Changed> {
         Err(Status::unimplemented("no test rotates it"))
     }
 
-    async fn remove_coordinator(&self, request: Request<RemoveCoordinatorRequest>) -> Answer<Changed> {
+    async fn remove_coordinator(&self, request: Request<RemoveCoordinatorRequest>) -> RpcResult<Changed> {
         let request = request.into_inner();
-        self.heard(format!("remove coordinator {}", request.coordinator), request.caller);
+        self.record_change(format!("remove coordinator {}", request.coordinator), request.caller);
         Ok(Response::new(Changed { index: 9 }))
     }
 
@@ -558,181 +567,193 @@ impl Control for Fake {
         Err(Status::unimplemented("no test pushes one"))
     }
 
-    async fn begin_image(&self, _: Request<BeginImageRequest>) -> Answer<ImageUpload> {
+    async fn begin_image(&self, _: Request<BeginImageRequest>) -> RpcResult<ImageUpload> {
         Err(Status::unimplemented("no test pushes one"))
     }
 
-    async fn send_image(&self, _: Request<SendImageRequest>) -> Answer<ImageUpload> {
+    async fn send_image(&self, _: Request<SendImageRequest>) -> RpcResult<ImageUpload> {
         Err(Status::unimplemented("no test pushes one"))
     }
 
-    async fn image_push(&self, _: Request<ImagePushRequest>) -> Answer<View> {
+    async fn image_push(&self, _: Request<ImagePushRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("no test pushes one"))
     }
 
-    async fn plan_images(&self, _: Request<muster_proto::control::PlanImagesRequest>) -> Answer<View> {
+    async fn plan_images(&self, _: Request<muster_proto::control::PlanImagesRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
-    async fn apply_pinned(&self, _: Request<muster_proto::control::ApplyPinnedRequest>) -> Answer<PlanReply> {
+    async fn apply_pinned(
+        &self,
+        _: Request<muster_proto::control::ApplyPinnedRequest>,
+    ) -> RpcResult<PlanReply> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
-    async fn report_apply(&self, _: Request<muster_proto::control::ApplyReport>) -> Answer<Changed> {
+    async fn report_apply(&self, _: Request<muster_proto::control::ApplyReport>) -> RpcResult<Changed> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
-    async fn update_image(&self, _: Request<muster_proto::control::UpdateImageRequest>) -> Answer<Started> {
+    async fn update_image(
+        &self,
+        _: Request<muster_proto::control::UpdateImageRequest>,
+    ) -> RpcResult<Started> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
-    async fn deploy(&self, _: Request<muster_proto::control::DeployRequest>) -> Answer<Changed> {
+    async fn deploy(&self, _: Request<muster_proto::control::DeployRequest>) -> RpcResult<Changed> {
         Err(Status::unimplemented("deploy"))
     }
 
-    async fn history(&self, _: Request<muster_proto::control::HistoryRequest>) -> Answer<View> {
+    async fn history(&self, _: Request<muster_proto::control::HistoryRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("history"))
     }
 
-    async fn plan_rollback(&self, _: Request<muster_proto::control::RollbackRequest>) -> Answer<View> {
+    async fn plan_rollback(&self, _: Request<muster_proto::control::RollbackRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("plan_rollback"))
     }
 
-    async fn rollback(&self, _: Request<muster_proto::control::RollbackRequest>) -> Answer<Started> {
+    async fn rollback(&self, _: Request<muster_proto::control::RollbackRequest>) -> RpcResult<Started> {
         Err(Status::unimplemented("rollback"))
     }
 
-    async fn live_spec(&self, _: Request<muster_proto::control::LiveSpecRequest>) -> Answer<View> {
+    async fn live_spec(&self, _: Request<muster_proto::control::LiveSpecRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("live_spec"))
     }
 
     async fn plan_upgrade(
         &self,
         _: Request<muster_proto::control::UpgradeServiceRequest>,
-    ) -> Answer<muster_proto::control::View> {
+    ) -> RpcResult<muster_proto::control::View> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
-    async fn restore(&self, _: Request<muster_proto::control::RestoreRequest>) -> Answer<Started> {
+    async fn restore(&self, _: Request<muster_proto::control::RestoreRequest>) -> RpcResult<Started> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
-    async fn kept_data(&self, _: Request<muster_proto::control::KeptDataRequest>) -> Answer<View> {
+    async fn kept_data(&self, _: Request<muster_proto::control::KeptDataRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
     async fn read_data(
         &self,
         _: Request<muster_proto::control::ReadDataRequest>,
-    ) -> Answer<Many<ExecOutput>> {
+    ) -> RpcResult<ResponseStream<ExecOutput>> {
         Err(Status::unimplemented("as a coordinator before 0.4.0"))
     }
 
-    async fn dismiss_data(&self, _: Request<muster_proto::control::DismissDataRequest>) -> Answer<Changed> {
+    async fn dismiss_data(
+        &self,
+        _: Request<muster_proto::control::DismissDataRequest>,
+    ) -> RpcResult<Changed> {
         Err(Status::unimplemented("as a coordinator before 0.4.0"))
     }
 
-    async fn take_updates(&self, _: Request<muster_proto::control::TakeUpdatesRequest>) -> Answer<View> {
+    async fn take_updates(&self, _: Request<muster_proto::control::TakeUpdatesRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("as a coordinator before 0.4.0"))
     }
 
-    async fn activity(&self, _: Request<muster_proto::control::ActivityRequest>) -> Answer<View> {
+    async fn activity(&self, _: Request<muster_proto::control::ActivityRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("as a coordinator before 0.4.0"))
     }
 
     async fn cancel_statement(
         &self,
         _: Request<muster_proto::control::CancelStatementRequest>,
-    ) -> Answer<Changed> {
+    ) -> RpcResult<Changed> {
         Err(Status::unimplemented("as a coordinator before 0.4.0"))
     }
 
-    async fn rehearse(&self, _: Request<muster_proto::control::DeployedImage>) -> Answer<Many<View>> {
+    async fn rehearse(
+        &self,
+        _: Request<muster_proto::control::DeployedImage>,
+    ) -> RpcResult<ResponseStream<View>> {
         Err(Status::unimplemented("as a coordinator before 0.4.0"))
     }
 
-    async fn own_images(&self, _: Request<muster_proto::control::OwnImagesRequest>) -> Answer<View> {
+    async fn own_images(&self, _: Request<muster_proto::control::OwnImagesRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("as a coordinator before 0.4.0"))
     }
 
-    async fn doctor(&self, _: Request<muster_proto::control::DoctorRequest>) -> Answer<View> {
+    async fn doctor(&self, _: Request<muster_proto::control::DoctorRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("as a coordinator before 0.4.0"))
     }
 
-    async fn bundle(&self, _: Request<muster_proto::control::DoctorRequest>) -> Answer<View> {
+    async fn bundle(&self, _: Request<muster_proto::control::DoctorRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("as a coordinator before 0.4.0"))
     }
 
-    async fn recall_data(&self, _: Request<muster_proto::control::KeptRequest>) -> Answer<Started> {
+    async fn recall_data(&self, _: Request<muster_proto::control::KeptRequest>) -> RpcResult<Started> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
-    async fn discard_data(&self, _: Request<muster_proto::control::KeptRequest>) -> Answer<Changed> {
+    async fn discard_data(&self, _: Request<muster_proto::control::KeptRequest>) -> RpcResult<Changed> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
     async fn upgrade_service(
         &self,
         _: Request<muster_proto::control::UpgradeServiceRequest>,
-    ) -> Answer<Started> {
+    ) -> RpcResult<Started> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
-    async fn set_secret(&self, _: Request<muster_proto::control::SetSecretRequest>) -> Answer<Changed> {
+    async fn set_secret(&self, _: Request<muster_proto::control::SetSecretRequest>) -> RpcResult<Changed> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
-    async fn remove_secret(&self, _: Request<muster_proto::control::SecretRequest>) -> Answer<Changed> {
+    async fn remove_secret(&self, _: Request<muster_proto::control::SecretRequest>) -> RpcResult<Changed> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
     async fn import_platform(
         &self,
         _: Request<muster_proto::control::ImportPlatformRequest>,
-    ) -> Answer<muster_proto::control::View> {
+    ) -> RpcResult<muster_proto::control::View> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
     async fn read_secret(
         &self,
         _: Request<muster_proto::control::SecretRequest>,
-    ) -> Answer<muster_proto::control::SecretValue> {
+    ) -> RpcResult<muster_proto::control::SecretValue> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
     async fn registry_login(
         &self,
         _: Request<muster_proto::control::RegistryLoginRequest>,
-    ) -> Answer<Changed> {
+    ) -> RpcResult<Changed> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
     async fn registry_logout(
         &self,
         _: Request<muster_proto::control::RegistryLogoutRequest>,
-    ) -> Answer<Changed> {
+    ) -> RpcResult<Changed> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
-    async fn registries(&self, _: Request<muster_proto::control::RegistriesRequest>) -> Answer<View> {
+    async fn registries(&self, _: Request<muster_proto::control::RegistriesRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
-    async fn images(&self, _: Request<ImagesRequest>) -> Answer<View> {
+    async fn images(&self, _: Request<ImagesRequest>) -> RpcResult<View> {
         let json = r#"[{"host":"h1","images":[{"name":"app:1","id":"sha256:00","bytes":3145728,"needed":true}]},
             {"host":"h2","images":null}]"#;
         Ok(Response::new(View { json: json.into() }))
     }
 
-    async fn test_notify(&self, _: Request<muster_proto::control::TestNotifyRequest>) -> Answer<View> {
+    async fn test_notify(&self, _: Request<muster_proto::control::TestNotifyRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("tested with real coordinators"))
     }
 
-    async fn net(&self, _: Request<NetRequest>) -> Answer<View> {
+    async fn net(&self, _: Request<NetRequest>) -> RpcResult<View> {
         Err(Status::unimplemented("no test asks for the mesh"))
     }
 
-    async fn audit(&self, _: Request<EventsRequest>) -> Answer<Self::AuditStream> {
+    async fn audit(&self, _: Request<EventsRequest>) -> RpcResult<Self::AuditStream> {
         tokio::time::sleep(Duration::ZERO).await;
         Err(Status::unimplemented(""))
     }

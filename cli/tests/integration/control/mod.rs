@@ -1,4 +1,4 @@
-//! The whole program against coordinators that answer as told, over real TLS: exit codes, retries, leader hints.
+//! Tests the CLI against fake coordinators over real TLS: exit codes, retries and leader hints.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod drill_reports;
@@ -37,7 +37,7 @@ fn plan() -> PlanView {
     }
 }
 
-/// At the line `services:`.
+/// A refusal located at the line `services:`.
 fn refusal(message: &str, help: &str) -> Diagnostic {
     let (message, help) = (message.to_owned(), help.to_owned());
     Diagnostic { line: 3, column: 1, path: "services".to_owned(), message, help }
@@ -101,7 +101,7 @@ fn operation(kind: &str, state: OperationState, step: &str) -> OperationView {
     }
 }
 
-/// A platform with one host, far from here.
+/// A platform whose only host is not this machine.
 fn one_host(scheduling: Scheduling, rests: bool, run: &str) -> PlatformView {
     let host = HostView {
         id: HostId::new("0123456789abcdef").unwrap(),
@@ -143,11 +143,11 @@ async fn ready_to_apply() -> (World, String) {
 }
 
 #[tokio::test]
-async fn plan_tells_by_its_code_whether_something_changes() {
+async fn the_exit_code_of_plan_shows_whether_there_are_changes() {
     let (world, file) = ready_to_apply().await;
     let (exit, out, _) = world.run(&["plan", &file]).await;
     assert_eq!(exit, Exit::Changes);
-    assert_eq!(world.unread(&["plan", &file]).await, Exit::Changes, "as for `| head`");
+    assert_eq!(world.with_closed_stdout(&["plan", &file]).await, Exit::Changes, "as for `| head`");
     assert!(
         out.contains("  +  service web\n") && out.contains(&format!("muster apply {file} --at 811")),
         "{out}"
@@ -179,7 +179,7 @@ async fn plan_tells_by_its_code_whether_something_changes() {
 }
 
 #[tokio::test]
-async fn apply_needs_a_word_when_nobody_can_be_asked() {
+async fn apply_needs_a_confirmation_flag_without_a_terminal() {
     let (world, file) = ready_to_apply().await;
     let (exit, _, err) = world.run(&["apply", &file]).await;
     assert_eq!(exit, Exit::Usage);
@@ -221,7 +221,7 @@ async fn a_call_that_is_repeated_has_the_same_serial_and_the_next_one_another() 
 }
 
 #[tokio::test]
-async fn somebody_elses_change_and_a_gate_stop_an_apply() {
+async fn a_concurrent_change_or_a_refusal_stops_an_apply() {
     let (world, file) = ready_to_apply().await;
     world.script().apply = [Err(Status::aborted("the spec: 811 813"))].into();
     let (exit, _, err) = world.run(&["apply", &file, "--at", "811"]).await;
@@ -253,7 +253,7 @@ async fn an_apply_ends_with_4_when_its_operation_pauses_fails_or_time_is_up() {
 }
 
 #[tokio::test]
-async fn what_waited_for_an_operator_before_an_apply_may_be_mended_by_it() {
+async fn an_apply_can_unblock_a_paused_operation() {
     let (world, file) = ready_to_apply().await;
     let paused = operation("update", OperationState::NeedsOperator, "web/1 is not ready after 5m");
     world.script().operations = vec![paused.clone()];
@@ -268,7 +268,7 @@ async fn what_waited_for_an_operator_before_an_apply_may_be_mended_by_it() {
 }
 
 #[tokio::test]
-async fn an_update_to_the_present_image_goes_on_with_what_was_cancelled() {
+async fn an_update_to_the_current_image_resumes_a_cancelled_one() {
     let world = World::new(1, 1).await;
     world.script().operation = [operation("update", OperationState::Done, "every member is new")].into();
     assert_eq!(world.run(&["service", "update", "web", "--image", "demo:same", "-y"]).await.0, Exit::Ok);
@@ -278,7 +278,7 @@ async fn an_update_to_the_present_image_goes_on_with_what_was_cancelled() {
 }
 
 #[tokio::test]
-async fn an_update_that_went_back_is_not_a_success() {
+async fn a_rolled_back_update_is_not_a_success() {
     let (world, file) = ready_to_apply().await;
     let old = OperationView {
         id: OperationId(3),
@@ -356,7 +356,7 @@ async fn tunnels_stay_in_the_context_and_lead_to_the_leader() {
     world.script().coordinators = named.to_vec();
     let view = PlatformView { coordinators: coordinators(&named), ..status(0, HealthWord::Healthy, vec![]) };
     world.script().status = [view].into();
-    // Before and after the context learned what the coordinators call themselves.
+    // Before and after the context has stored the advertised addresses.
     for _ in 0..2 {
         let (exit, out, err) = world.run(&["logs", "web/1"]).await;
         assert_eq!((exit, out.as_str()), (Exit::Ok, "hello\n"), "{err}");
@@ -369,7 +369,7 @@ async fn tunnels_stay_in_the_context_and_lead_to_the_leader() {
 #[tokio::test]
 async fn a_context_that_cannot_be_written_asks_for_no_certificate_but_still_finds_the_leader() {
     let mut world = World::new(2, 1).await;
-    // Even root cannot write beside a name of this length.
+    // The name of a temporary file beside this one is too long, so even root cannot write it.
     let stuck = world.context.with_file_name("c".repeat(240));
     std::fs::rename(&world.context, &stuck).unwrap();
     world.context = stuck;
@@ -387,7 +387,7 @@ async fn a_context_that_cannot_be_written_asks_for_no_certificate_but_still_find
 }
 
 #[tokio::test]
-async fn nobody_there_is_6_and_the_reasons_are_told() {
+async fn unreachable_coordinators_exit_with_6_and_the_reasons() {
     let world = World::new(1, 1).await;
     let mut context = muster_runtime::context::Context::load(&world.context).unwrap();
     context.endpoints = vec!["127.0.0.1:1".to_owned(), "127.0.0.1:2".to_owned()];
@@ -398,20 +398,20 @@ async fn nobody_there_is_6_and_the_reasons_are_told() {
 }
 
 #[tokio::test]
-async fn one_that_is_cut_off_does_not_speak_for_the_others() {
+async fn a_partitioned_coordinator_is_skipped() {
     let world = World::new(2, 2).await;
     world.script().status = [status(0, HealthWord::Healthy, vec![])].into();
-    world.script().cut_off = Some(world.addresses[0].clone());
+    world.script().partitioned = Some(world.addresses[0].clone());
     let (exit, _, err) = world.run(&["coordinator", "ls"]).await;
     assert_eq!((exit, err.contains("no quorum")), (Exit::Ok, false), "{err}");
-    // Nor does an expired certificate end at the one that cannot renew it.
+    // An expired certificate is renewed by another coordinator.
     world.expire();
     let (exit, _, err) = world.run(&["status"]).await;
     assert_eq!((exit, world.script().renewals), (Exit::Ok, 1), "{err}");
 }
 
 #[tokio::test]
-async fn a_context_of_another_ca_is_told_so_and_not_sent_to_look_for_a_majority() {
+async fn a_ca_mismatch_is_not_reported_as_a_lost_quorum() {
     let (world, other) = (World::new(1, 1).await, World::new(1, 1).await);
     let mut context = muster_runtime::context::Context::load(&other.context).unwrap();
     context.endpoints = world.addresses.clone();
@@ -434,21 +434,21 @@ async fn a_rotation_that_ends_between_hello_and_answer_leaves_no_former_ca_in_th
 }
 
 #[tokio::test]
-async fn a_host_that_takes_nothing_new_does_not_after_its_reboot_either() {
+async fn a_cordoned_host_stays_cordoned_after_a_reboot() {
     let world = World::new(1, 1).await;
-    // All is well for a while; it rests; it is back.
+    // The host is healthy, then in maintenance, then rebooted.
     let mut views = vec![one_host(Scheduling::Cordoned, false, "1"); 5];
     views.extend(vec![one_host(Scheduling::Maintenance, true, "1"); 2]);
     views.push(one_host(Scheduling::Maintenance, true, "2"));
     world.script().status = views.into();
     let (exit, _, err) = world.run(&["host", "reboot", "h-far", "--command", "true", "-y"]).await;
     assert_eq!(exit, Exit::Ok, "{err}");
-    let told: Vec<String> = world.script().changes.iter().map(|change| change.0.clone()).collect();
-    assert_eq!(told, ["h-far maintenance", "h-far cordoned"]);
+    let requested: Vec<String> = world.script().changes.iter().map(|change| change.0.clone()).collect();
+    assert_eq!(requested, ["h-far maintenance", "h-far cordoned"]);
 }
 
 #[tokio::test]
-async fn a_host_may_be_called_by_its_id() {
+async fn a_host_can_be_selected_by_id() {
     let world = World::new(1, 1).await;
     world.script().status = [one_host(Scheduling::Open, false, "1")].into();
     let id = "0123456789abcdef";
@@ -456,8 +456,8 @@ async fn a_host_may_be_called_by_its_id() {
         let (exit, _, err) = world.run(words).await;
         assert_eq!(exit, Exit::Ok, "{err}");
     }
-    let told: Vec<String> = world.script().changes.iter().map(|change| change.0.clone()).collect();
-    assert_eq!(told, ["h-far cordoned", "h-far maintenance"]);
+    let requested: Vec<String> = world.script().changes.iter().map(|change| change.0.clone()).collect();
+    assert_eq!(requested, ["h-far cordoned", "h-far maintenance"]);
 }
 
 fn far_coordinator(voter: bool) -> CoordinatorDetail {
@@ -476,7 +476,7 @@ fn far_coordinator(voter: bool) -> CoordinatorDetail {
 }
 
 #[tokio::test]
-async fn every_list_calls_a_coordinator_that_does_not_vote_the_same() {
+async fn non_voters_have_the_same_label_in_every_list() {
     let world = World::new(1, 1).await;
     world.script().group = vec![far_coordinator(false)];
     let mut view = status(0, HealthWord::Healthy, vec![]);
@@ -502,12 +502,12 @@ async fn the_coordinator_of_a_removed_host_is_named_and_removed_by_its_endpoint(
     world.script().group = vec![far_coordinator(true)];
     let (exit, _, err) = world.run(&["coordinator", "remove", "192.0.2.1:7400", "-y"]).await;
     assert_eq!(exit, Exit::Ok, "{err}");
-    let told: Vec<String> = world.script().changes.iter().map(|change| change.0.clone()).collect();
-    assert_eq!(told, ["remove host h-far", "remove coordinator 3"]);
+    let requested: Vec<String> = world.script().changes.iter().map(|change| change.0.clone()).collect();
+    assert_eq!(requested, ["remove host h-far", "remove coordinator 3"]);
 }
 
 #[tokio::test]
-async fn a_service_that_was_found_is_taken_back_without_a_question() {
+async fn adopting_a_service_needs_no_confirmation() {
     let world = World::new(1, 1).await;
     let (exit, out, err) = world.run(&["service", "adopt", "files"]).await;
     assert_eq!(exit, Exit::Ok, "{err}");
@@ -517,7 +517,7 @@ async fn a_service_that_was_found_is_taken_back_without_a_question() {
 }
 
 #[tokio::test]
-async fn what_the_file_must_say_after_scaling_is_told_also_if_the_new_members_do_not_serve() {
+async fn scale_prints_the_spec_change_even_if_the_wait_fails() {
     let world = World::new(1, 1).await;
     let paused = operation("update", OperationState::NeedsOperator, "web/3 is not ready after 5m");
     world.script().status = [status(0, HealthWord::Degraded, vec![paused])].into();
@@ -544,7 +544,7 @@ async fn a_service_verb_starts_its_operation_and_watches_it() {
 }
 
 #[tokio::test]
-async fn a_refused_replacement_says_where_to_look_and_a_mistyped_service_which_one_is_meant() {
+async fn a_refused_replacement_and_a_mistyped_service_get_hints() {
     let world = World::new(1, 1).await;
     let why = "web/2 is not replaced: web/1 on h1 is not ready";
     world.script().refusal = Some(Status::failed_precondition(why));
@@ -559,7 +559,7 @@ async fn a_refused_replacement_says_where_to_look_and_a_mistyped_service_which_o
 }
 
 #[tokio::test]
-async fn to_continue_names_the_question_that_was_read() {
+async fn continue_sends_the_prompt_that_was_confirmed() {
     let world = World::new(1, 1).await;
     let question = operation("update", OperationState::NeedsOperator, "web/1 does not start");
     world.script().operation = [question].into();
@@ -569,7 +569,7 @@ async fn to_continue_names_the_question_that_was_read() {
 }
 
 #[tokio::test]
-async fn a_drill_calls_for_its_fault_says_so_and_undoes_it() {
+async fn a_drill_injects_reports_and_undoes_its_fault() {
     let world = World::new(1, 1).await;
     let result = json!({"drill": "kill-host", "host": "h2", "rto_ms": 700, "lost": 3, "missed": ["3 acknowledged rows are lost"],
         "passed": false, "failure": null});
@@ -609,12 +609,12 @@ async fn a_coordinator_of_0_1_is_named_as_the_cause_when_a_tunnel_or_a_format_is
 }
 
 #[tokio::test]
-async fn a_program_inside_a_member_prints_and_its_failure_is_ours() {
+async fn exec_forwards_output_and_failure() {
     let world = World::new(1, 1).await;
     let (exit, out, err) = world.run(&["exec", "web/2", "--", "ls", "-l"]).await;
     assert_eq!((exit, out.as_str()), (Exit::Error, "web/2 ls -l\n"), "{err}");
     assert!(err.starts_with("careful\n") && err.contains("exit code 3"), "{err}");
-    let (exit, out, err) = world.typed("yes\nno\n", &["exec", "-i", "web/2", "--", "cat"]).await;
+    let (exit, out, err) = world.run_with_input("yes\nno\n", &["exec", "-i", "web/2", "--", "cat"]).await;
     assert_eq!((exit, out.as_str()), (Exit::Error, "web/2 cat\nyes\nno\n"), "{err}");
     assert_eq!(world.run(&["exec", "--exit-code", "web/2", "ls"]).await.0, Exit::Program(3));
     let nothing = Cli::try_parse_from(["muster", "exec", "web/2"]).unwrap_err();
@@ -622,7 +622,7 @@ async fn a_program_inside_a_member_prints_and_its_failure_is_ours() {
 }
 
 #[tokio::test]
-async fn operators_are_listed_and_a_key_is_taken_back_only_when_that_is_said() {
+async fn operators_are_listed_and_revocation_needs_confirmation() {
     let world = World::new(1, 1).await;
     let (exit, out, _) = world.run(&["operator", "ls"]).await;
     assert_eq!(exit, Exit::Ok);
@@ -652,7 +652,7 @@ async fn images_are_listed_by_host_and_a_silent_host_is_not_an_empty_one() {
 }
 
 #[tokio::test]
-async fn a_mistyped_host_is_told_before_an_archive_is_read() {
+async fn a_mistyped_host_is_reported_before_an_archive_is_read() {
     let world = World::new(1, 1).await;
     world.script().status = [one_host(Scheduling::Open, false, "1")].into();
     let (exit, _, err) = world.run(&["image", "push", "/nowhere/app.tar", "--host", "h-fra"]).await;

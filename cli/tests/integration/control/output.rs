@@ -7,7 +7,7 @@ use muster_runtime::error_code;
 use super::*;
 
 /// An operation of a coordinator that sends codes and signals.
-fn typed(kind: &str, state: OperationState, step: &str, signals: &[Signal]) -> OperationView {
+fn run_with_input(kind: &str, state: OperationState, step: &str, signals: &[Signal]) -> OperationView {
     OperationView { code: "some-code".to_owned(), signals: signals.to_vec(), ..operation(kind, state, step) }
 }
 
@@ -48,7 +48,7 @@ async fn a_drill_prints_each_line_once_and_takes_its_host_from_the_data() {
     let at = |state, step: &str, lines: usize, signals| OperationView {
         log: log[..lines].to_vec(),
         data: [("host".to_owned(), "h2".to_owned())].into(),
-        ..typed("drill", state, step, signals)
+        ..run_with_input("drill", state, step, signals)
     };
     let timeline = json!([[2, "web", "operation 9: observing"], [2, "web/2", "promoted"]]);
     let result = Some(json!({ "drill": "kill-host", "passed": true, "timeline": timeline }));
@@ -73,12 +73,12 @@ async fn continue_prompts_by_signal_and_for_0_1_by_phrase() {
     let (paused, phrase) =
         (OperationState::NeedsOperator, Some("`muster op continue 9` is that word".to_owned()));
     for (view, exit) in [
-        (typed("takeover", paused, "is h1 off?", &[Signal::NeedsConfirmation]), Exit::Usage),
+        (run_with_input("takeover", paused, "is h1 off?", &[Signal::NeedsConfirmation]), Exit::Usage),
         (
             OperationView { remedy: phrase.clone(), ..operation("takeover", paused, "is h1 off?") },
             Exit::Usage,
         ),
-        (OperationView { remedy: phrase, ..typed("update", paused, "not ready", &[]) }, Exit::Ok),
+        (OperationView { remedy: phrase, ..run_with_input("update", paused, "not ready", &[]) }, Exit::Ok),
     ] {
         world.script().operation = [view].into();
         assert_eq!(world.run(&["op", "continue", "9"]).await.0, exit);
@@ -125,7 +125,7 @@ async fn with_json_a_failure_has_a_code() {
     assert!(err.starts_with("error: no\n"), "{err}");
     assert_eq!(last_json(&err), json!({ "code": "single-member", "error": "no", "hint": null }));
 
-    let paused = typed("update", OperationState::NeedsOperator, "not ready", &[]);
+    let paused = run_with_input("update", OperationState::NeedsOperator, "not ready", &[]);
     world.script().status = [status(0, HealthWord::Degraded, vec![paused])].into();
     let (exit, out, err) = world.run(&["apply", &file, "-y", "-o", "json"]).await;
     let result: Value = serde_json::from_str(&out).unwrap();

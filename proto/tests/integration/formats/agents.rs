@@ -1,4 +1,4 @@
-//! Between agents and coordinators.
+//! Examples of the messages between agents and coordinators.
 
 use std::collections::HashMap;
 
@@ -7,13 +7,13 @@ use muster_proto::agents::*;
 use super::example::Example;
 
 pub fn first() -> Vec<Example> {
-    let said = said().map(|message| Example::of(FromAgent { message: Some(message) }));
-    let told = told().map(|message| Example::of(ToAgent { message: Some(message) }));
-    said.into_iter().chain(told).chain(programs()).chain(images()).collect()
+    let sent = agent_messages().map(|message| Example::of(FromAgent { message: Some(message) }));
+    let received = coordinator_messages().map(|message| Example::of(ToAgent { message: Some(message) }));
+    sent.into_iter().chain(received).chain(programs()).chain(images()).collect()
 }
 
-/// By an agent, in its session.
-fn said() -> [from_agent::Message; 4] {
+/// The session messages that an agent sends.
+fn agent_messages() -> [from_agent::Message; 4] {
     [
         from_agent::Message::Hello(AgentHello {
             protocol_min: 1,
@@ -41,8 +41,8 @@ fn said() -> [from_agent::Message; 4] {
     ]
 }
 
-/// To an agent, in its session.
-fn told() -> [to_agent::Message; 8] {
+/// The session messages that an agent receives.
+fn coordinator_messages() -> [to_agent::Message; 8] {
     let down = DownHost {
         impaired: false,
         host: "0123456789abcdef".into(),
@@ -60,7 +60,7 @@ fn told() -> [to_agent::Message; 8] {
             ca: "0123".into(),
             images: vec!["muster/postgres:17".into()],
         }),
-        // One secret: several have no order.
+        // Only one secret, because a map has no stable encoding order.
         to_agent::Message::Plan(PlanUpdate {
             plan: "{\"members\":[]}".into(),
             secrets: HashMap::from([("pg-main/app".into(), "password".into())]),

@@ -1,11 +1,11 @@
-//! Between operators and coordinators.
+//! Examples of the messages between the CLI and coordinators.
 
 use muster_proto::control::*;
 
 use super::example::Example;
 
 pub fn first() -> Vec<Example> {
-    let groups = [platform(), members(), services(), hosts(), people(), coordinators(), images()];
+    let groups = [platform(), members(), services(), hosts(), operators(), coordinators(), images()];
     groups.into_iter().flatten().collect()
 }
 
@@ -109,7 +109,7 @@ fn hosts() -> Vec<Example> {
     ]
 }
 
-fn people() -> Vec<Example> {
+fn operators() -> Vec<Example> {
     vec![
         Example::of(CreateTokenRequest { caller: caller(), role: "host".into(), life_seconds: 3_600 }),
         Example::of(Token {

@@ -1,17 +1,17 @@
-//! A message with a value in each field, whatever its type.
+//! A type-erased example of a message.
 
 use std::any::type_name;
 use std::fmt::Debug;
 
 use prost::Message;
 
-/// Reads bytes and compares what comes of them.
+/// Decodes bytes, and compares the result with the example.
 type Read = Box<dyn Fn(&[u8])>;
 
 pub struct Example {
     /// Its full name in the proto files: `muster.agents.v1.FromAgent`.
     pub message: String,
-    /// As today's type writes it.
+    /// Its encoding by the current version.
     pub written: Vec<u8>,
     read: Read,
 }
@@ -29,7 +29,7 @@ impl Example {
         }
     }
 
-    /// Panics unless today's type reads the same value from these bytes.
+    /// Panics unless these bytes decode to the example.
     pub fn is_read_from(&self, bytes: &[u8]) {
         (self.read)(bytes);
     }

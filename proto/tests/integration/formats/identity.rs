@@ -1,4 +1,4 @@
-//! First words on a connection, and certificates.
+//! Examples of the handshake and certificate messages.
 
 use std::collections::HashMap;
 
@@ -34,7 +34,7 @@ pub fn first() -> Vec<Example> {
             ca: "0123".into(),
             findings: None,
         }),
-        // One label: several have no order.
+        // Only one label, because a map has no stable encoding order.
         Example::of(JoinRequest {
             token: "token".into(),
             csr_pem: "request".into(),

@@ -1,5 +1,4 @@
-//! What programs of different versions send each other by gRPC, as committed bytes: today's types read each message
-//! that ever landed, and lose nothing of it.
+//! Wire compatibility: the current types must decode the committed bytes of every earlier message format without loss.
 
 mod activity;
 mod agents;
@@ -30,20 +29,20 @@ use self::schema::Schema;
 #[derive(Clone, PartialEq, Message)]
 struct Fixture {
     #[prost(message, repeated, tag = "1")]
-    messages: Vec<Landed>,
+    messages: Vec<StoredMessage>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Landed {
-    /// Of what is in the bytes. A number that now belongs to another field of the same type is only seen by its name.
+struct StoredMessage {
+    /// The names of the encoded fields. Only they reveal that a field number was reused for another field of the same type.
     #[prost(string, repeated, tag = "1")]
     names: Vec<String>,
     #[prost(bytes = "vec", tag = "2")]
     bytes: Vec<u8>,
 }
 
-/// Examples for each format of each package, the first format first. A later one has only messages with what is new;
-/// in those of earlier formats a new field has its default.
+/// The examples of each package, oldest format first. A later format has only the messages that changed. In the examples of
+/// earlier formats, new fields have their defaults.
 fn packages() -> [(&'static str, Vec<Vec<Example>>); 13] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
@@ -62,22 +61,22 @@ fn packages() -> [(&'static str, Vec<Vec<Example>>); 13] {
     ]
 }
 
-/// `MUSTER_BLESS=1` writes the bytes that are missing, never those of a format that has landed.
-fn holds(schema: &Schema, name: &str, examples: &[Example]) {
-    let landed = |example: &Example| Landed {
+/// Compares examples with their fixture. `MUSTER_BLESS=1` writes missing fixtures, but never changes an existing one.
+fn check_fixture(schema: &Schema, name: &str, examples: &[Example]) {
+    let stored = |example: &Example| StoredMessage {
         names: schema.names_in(&example.message, &example.written),
         bytes: example.written.clone(),
     };
-    let today = || Fixture { messages: examples.iter().map(landed).collect() };
+    let today = || Fixture { messages: examples.iter().map(stored).collect() };
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(name);
     let bytes = committed(&file, || today().encode_to_vec());
     let fixture = Fixture::decode(&bytes[..]).expect("what was written once can be read");
     assert_eq!(fixture.messages.len(), examples.len(), "{name}: messages");
-    for (landed, example) in fixture.messages.iter().zip(examples) {
+    for (stored, example) in fixture.messages.iter().zip(examples) {
         let message = &example.message;
-        example.is_read_from(&landed.bytes);
-        assert_eq!(schema.names_in(message, &landed.bytes), landed.names, "{name}: fields of {message}");
-        assert!(example.written == landed.bytes, "{name}: {message} is not written as it was read");
+        example.is_read_from(&stored.bytes);
+        assert_eq!(schema.names_in(message, &stored.bytes), stored.names, "{name}: fields of {message}");
+        assert!(example.written == stored.bytes, "{name}: {message} is not written as it was read");
     }
 }
 
@@ -86,7 +85,7 @@ fn messages_of_every_version_are_read_and_lose_nothing() {
     let schema = Schema::today();
     for (package, formats) in packages() {
         for (format, examples) in (1..).zip(&formats) {
-            holds(&schema, &format!("{package}-{format}.bin"), examples);
+            check_fixture(&schema, &format!("{package}-{format}.bin"), examples);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Between coordinators, around payloads that have fixtures of their own.
+//! Examples of the messages between coordinators. Their payloads have separate fixtures.
 
 use muster_proto::raft::*;
 

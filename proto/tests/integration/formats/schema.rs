@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use prost::{Message, decode_length_delimiter};
 
-/// Wire type of what has its length in front.
+/// The wire type of length-delimited fields.
 const DELIMITED: usize = 2;
 
 // Only the fields of google.protobuf.FileDescriptorSet that name fields; the others are skipped.
@@ -36,7 +36,7 @@ struct Field {
     name: String,
     #[prost(uint32, tag = "3")]
     number: u32,
-    /// Of a message, with a dot in front.
+    /// The full name of the field's message type, with a leading dot.
     #[prost(string, tag = "6")]
     type_name: String,
 }
@@ -56,7 +56,7 @@ impl Schema {
         Self(messages)
     }
 
-    /// Every message, and every field behind its message's name.
+    /// The names of all messages, and of their fields as `message.field`.
     pub fn names(&self) -> Vec<String> {
         let mut names = Vec::new();
         for (message, fields) in &self.0 {
@@ -66,14 +66,14 @@ impl Schema {
         names
     }
 
-    /// The same of what is in a message's bytes, in their order, with the messages inside it.
+    /// The names of the messages and fields in an encoded message, recursively and in wire order.
     pub fn names_in(&self, message: &str, mut bytes: &[u8]) -> Vec<String> {
         let mut names = vec![message.to_owned()];
         while !bytes.is_empty() {
             let key = varint(&mut bytes);
             let field = self.field(message, key >> 3);
             names.push(format!("{message}.{}", field.name));
-            // A number, or how long the field is: none of ours has a fixed size.
+            // A varint value or a length. Muster's messages have no fixed-width fields.
             let value = varint(&mut bytes);
             if key & 7 == DELIMITED {
                 let (inside, rest) = bytes.split_at(value);

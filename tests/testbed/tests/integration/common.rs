@@ -1,4 +1,4 @@
-//! What the scenarios over emulated hosts share: a testbed that is always taken down, and a way to ask who reaches whom.
+//! Shared test helpers: a testbed that is removed on drop, and reachability checks.
 
 use std::fs::File;
 use std::net::Ipv4Addr;
@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use muster_testbed::{Config, Host, Testbed};
 
-/// A port where nobody listens: who gets a reset has reached the host's kernel.
-const NOBODY: u16 = 9;
+/// A port without a listener. A reset from it proves that the host's kernel is reachable.
+const CLOSED_PORT: u16 = 9;
 
-/// A testbed of its own for one scenario; taken down with everything when it goes out of scope.
+/// One test's own testbed, which is removed on drop.
 pub struct Fixture {
     pub testbed: Testbed,
-    /// The same scenario of another checkout waits.
+    /// A lock that blocks the same test in another checkout.
     _turn: File,
 }
 
 impl Fixture {
-    /// `None`, said loudly, without root; everything else that is missing is a failure.
+    /// Reports a skipped test and returns `None` without root. Any other missing requirement is a failure.
     pub fn new(prefix: &str, net: [u8; 2], change: impl FnOnce(&mut Config)) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             muster_property::skipped!("scenario {prefix} needs root");
@@ -37,12 +37,12 @@ impl Fixture {
         let turn = File::create(std::env::temp_dir().join(format!("{prefix}.turn"))).unwrap();
         rustix::fs::flock(&turn, rustix::fs::FlockOperation::LockExclusive).unwrap();
         let testbed = Testbed::new(config).unwrap();
-        // An interrupted earlier run.
+        // Clean up after an interrupted run.
         testbed.down(false, true).unwrap();
         Some(Self { testbed, _turn: turn })
     }
 
-    /// Takes it down and shows that nothing is left.
+    /// Removes the testbed, and asserts that nothing is left.
     pub fn end(self) {
         let [a, b] = self.testbed.config().net;
         let route = || {
@@ -72,9 +72,9 @@ pub enum Reach {
     Silence,
 }
 
-/// Whether `address` answers `from`. Anything else than an answer or silence, such as "unreachable", is a failure.
+/// Whether `address` responds to `from`. Any result other than a response or a timeout, such as "unreachable", panics.
 pub fn reach(from: &Host, address: Ipv4Addr) -> Reach {
-    reach_port(from, address, NOBODY)
+    reach_port(from, address, CLOSED_PORT)
 }
 
 pub fn reach_port(from: &Host, address: Ipv4Addr, port: u16) -> Reach {
@@ -87,8 +87,8 @@ pub fn reach_port(from: &Host, address: Ipv4Addr, port: u16) -> Reach {
     Reach::Answers
 }
 
-/// Output of a command inside that must succeed, without the line's end.
-pub fn said(host: &Host, words: &[&str]) -> String {
+/// The trimmed output of a command on the host, which must succeed.
+pub fn output_of(host: &Host, words: &[&str]) -> String {
     let output = host.exec(words).unwrap();
     assert!(output.success(), "{words:?}: {output:?}");
     output.stdout.trim().to_owned()

@@ -27,8 +27,11 @@ fn an_empty_host_is_set_up_over_ssh_and_pulls_images() {
     let archive = make_image(testbed);
     testbed.seed(&[&archive]).unwrap();
     let host = testbed.up(1).unwrap().remove(0);
-    assert_eq!(said(testbed, "root@h1", "docker images -q; ls /usr/local/lib/muster; ls /etc/muster"), "");
-    assert_eq!(said(testbed, "admin@h1", "sudo -n docker info -f '{{.Driver}}'"), "overlayfs");
+    assert_eq!(
+        output_of(testbed, "root@h1", "docker images -q; ls /usr/local/lib/muster; ls /etc/muster"),
+        ""
+    );
+    assert_eq!(output_of(testbed, "admin@h1", "sudo -n docker info -f '{{.Driver}}'"), "overlayfs");
     units_follow_systemctl(testbed, &host);
     testbed.load(&archive).unwrap();
     std::fs::remove_file(archive).unwrap();
@@ -40,14 +43,14 @@ fn ssh(testbed: &Testbed, destination: &str, script: &str) -> Output {
     Command::new("ssh").env("PATH", testbed.ssh().path()).args([destination, script]).output().unwrap()
 }
 
-fn said(testbed: &Testbed, destination: &str, script: &str) -> String {
+fn output_of(testbed: &Testbed, destination: &str, script: &str) -> String {
     String::from_utf8(ssh(testbed, destination, script).stdout).unwrap().trim().replace('\n', " ")
 }
 
 fn units_follow_systemctl(testbed: &Testbed, host: &Host) {
     let root = format!("root@{}", host.address());
     let works = |destination: &str, script: &str| ssh(testbed, destination, script).status.success();
-    let states = || said(testbed, "admin@h1", "systemctl is-active first second third");
+    let states = || output_of(testbed, "admin@h1", "systemctl is-active first second third");
     assert!(works(&root, INSTALL));
     assert!(!works("admin@h1", "systemctl start first"), "only root starts units");
     assert!(!works(&root, "systemctl start broken"));
@@ -55,7 +58,7 @@ fn units_follow_systemctl(testbed: &Testbed, host: &Host) {
     assert_eq!(states(), "inactive inactive inactive");
     assert!(works("admin@h1", "sudo -n systemctl enable --now first && sudo -n systemctl start third"));
     assert_eq!(states(), "active active active");
-    let pid = || said(testbed, &root, "systemctl show -p MainPID --value first");
+    let pid = || output_of(testbed, &root, "systemctl show -p MainPID --value first");
     let before = pid();
     assert!(works(&root, "systemctl restart first"));
     assert_ne!(pid(), before);

@@ -1,4 +1,4 @@
-//! Three real hosts: their life, their deaths and the internet between them; nothing of Muster runs on them.
+//! Tests boots, power cuts and network faults on three emulated hosts, without Muster.
 
 use std::fs;
 use std::io::{ErrorKind, Read};
@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 
 use muster_testbed::{Host, Testbed};
 
-use crate::common::{Fixture, Reach, eventually, reach, reach_port, said};
+use crate::common::{Fixture, Reach, eventually, output_of, reach, reach_port};
 
 pub const IMAGE: &str = "testbed-sleeper:1";
 pub const DOCKER: Duration = Duration::from_secs(60);
 
 #[test]
-fn hosts_live_die_and_are_cut_off() {
+fn hosts_boot_fail_and_are_partitioned() {
     let Some(fixture) =
         Fixture::new("mtbhosts", [100, 119], |config| config.flavor.store = muster_testbed::Store::Overlay2)
     else {
@@ -31,15 +31,15 @@ fn hosts_live_die_and_are_cut_off() {
     let hosts = testbed.up(3).unwrap();
     eprintln!("up 3: {:?}", began.elapsed());
     let [a, b, c] = hosts.as_slice() else { panic!("three hosts") };
-    everybody_reaches_everybody(testbed, &hosts);
+    all_hosts_reach_each_other(testbed, &hosts);
     images_are_shared(&hosts);
     for host in &hosts {
         host.docker(&["run", "-d", "--name", "sleeper", "--restart", "unless-stopped", IMAGE], DOCKER)
             .unwrap();
     }
-    a_power_cut_is_dark_and_the_disk_survives(testbed, a, b);
+    a_power_cut_drops_packets_and_keeps_the_disk(testbed, a, b);
     a_stalled_host_is_silent(a, c);
-    the_network_is_cut_as_asked(testbed, a, b, c);
+    partitions_drop_the_selected_traffic(testbed, a, b, c);
     containers_outlive_their_engine(a);
     a_frozen_engine_is_only_silent(b);
     assert!(c.exec_within(&["sleep", "60"], Duration::from_millis(300)).is_err());
@@ -73,7 +73,7 @@ pub fn make_image(testbed: &Testbed) -> PathBuf {
     archive
 }
 
-fn everybody_reaches_everybody(testbed: &Testbed, hosts: &[Host]) {
+fn all_hosts_reach_each_other(testbed: &Testbed, hosts: &[Host]) {
     for one in hosts {
         for other in hosts {
             assert_eq!(reach(one, other.address()), Reach::Answers, "{} to {}", one.name(), other.name());
@@ -96,15 +96,18 @@ fn images_are_shared(hosts: &[Host]) {
     }
 }
 
-fn a_power_cut_is_dark_and_the_disk_survives(testbed: &Testbed, a: &Host, b: &Host) {
+fn a_power_cut_drops_packets_and_keeps_the_disk(testbed: &Testbed, a: &Host, b: &Host) {
     let listener = TcpListener::bind((testbed.machine_address(), 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
     let script = format!("exec 3<>/dev/tcp/{}/{port}; sleep 100", testbed.machine_address());
     let mut talker = b.spawn(&["bash", "-c", &script], "talker").unwrap();
     let (mut stream, _) = listener.accept().unwrap();
     stream.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
-    said(b, &["sh", "-c", "echo kept > /var/lib/muster/x; echo kept > /etc/muster/x; echo lost > /run/x"]);
-    let identity = said(b, &["cat", "/etc/machine-id"]);
+    output_of(
+        b,
+        &["sh", "-c", "echo kept > /var/lib/muster/x; echo kept > /etc/muster/x; echo lost > /run/x"],
+    );
+    let identity = output_of(b, &["cat", "/etc/machine-id"]);
 
     let began = Instant::now();
     b.kill().unwrap();
@@ -121,10 +124,10 @@ fn a_power_cut_is_dark_and_the_disk_survives(testbed: &Testbed, a: &Host, b: &Ho
     testbed.start(b.name()).unwrap();
     eprintln!("start: {:?}", began.elapsed());
     assert_eq!(reach(a, b.address()), Reach::Answers);
-    assert_eq!(said(b, &["cat", "/var/lib/muster/x", "/etc/muster/x"]), "kept\nkept");
+    assert_eq!(output_of(b, &["cat", "/var/lib/muster/x", "/etc/muster/x"]), "kept\nkept");
     assert!(!b.exec(&["test", "-e", "/run/x"]).unwrap().success(), "/run is fresh");
-    assert_eq!(said(b, &["cat", "/etc/machine-id"]), identity);
-    assert_ne!(said(a, &["cat", "/etc/machine-id"]), identity);
+    assert_eq!(output_of(b, &["cat", "/etc/machine-id"]), identity);
+    assert_ne!(output_of(a, &["cat", "/etc/machine-id"]), identity);
     let running = || b.docker(&["inspect", "-f", "{{.State.Running}}", "sleeper"], DOCKER).unwrap();
     eventually("the container is back", Duration::from_secs(10), || running().trim() == "true");
 }
@@ -143,7 +146,7 @@ fn a_stalled_host_is_silent(a: &Host, c: &Host) {
     assert_eq!(reach(a, c.address()), Reach::Answers);
 }
 
-fn the_network_is_cut_as_asked(testbed: &Testbed, a: &Host, b: &Host, c: &Host) {
+fn partitions_drop_the_selected_traffic(testbed: &Testbed, a: &Host, b: &Host, c: &Host) {
     testbed.partition(a, b).unwrap();
     assert_eq!(reach(a, b.address()), Reach::Silence);
     assert_eq!(reach(a, c.address()), Reach::Answers);
@@ -168,20 +171,20 @@ fn the_network_is_cut_as_asked(testbed: &Testbed, a: &Host, b: &Host, c: &Host) 
 
     one_direction_only(testbed, a, b);
     a.mtu(1400).unwrap();
-    assert_eq!(said(a, &["cat", "/sys/class/net/eth0/mtu"]), "1400");
+    assert_eq!(output_of(a, &["cat", "/sys/class/net/eth0/mtu"]), "1400");
     a.mtu(1500).unwrap();
 }
 
-/// A datagram sent against the cut is lost, one sent along it arrives: seen in the receiving kernel's own counters.
+/// Checks in the receivers' UDP counters that a one-way partition drops only one direction.
 fn one_direction_only(testbed: &Testbed, a: &Host, b: &Host) {
     // To a port without listener, so that the receiver counts it under NoPorts.
     let arrived = |from: &Host, to: &Host| {
         let count = || {
-            let text = said(to, &["sh", "-c", "grep ^Udp: /proc/net/snmp | tail -1 | cut -d' ' -f3"]);
+            let text = output_of(to, &["sh", "-c", "grep ^Udp: /proc/net/snmp | tail -1 | cut -d' ' -f3"]);
             text.parse::<u64>().unwrap()
         };
         let before = count();
-        said(from, &["bash", "-c", &format!("echo x > /dev/udp/{}/9", to.address())]);
+        output_of(from, &["bash", "-c", &format!("echo x > /dev/udp/{}/9", to.address())]);
         thread::sleep(Duration::from_millis(200));
         count() > before
     };
@@ -203,7 +206,7 @@ fn containers_outlive_their_engine(host: &Host) {
     host.engine_start().unwrap();
     eprintln!("engine-start: {:?}", began.elapsed());
     assert_eq!(state(), before);
-    // Killed without asking anybody, it comes back as its unit says.
+    // After SIGKILL, Docker restarts according to its unit.
     let starts = host.unit_status("docker").unwrap().starts;
     host.unit_kill("docker").unwrap();
     let again = || host.unit_status("docker").is_ok_and(|unit| unit.starts > starts);
@@ -215,7 +218,7 @@ fn containers_outlive_their_engine(host: &Host) {
 fn a_frozen_engine_is_only_silent(host: &Host) {
     host.engine_pause().unwrap();
     assert!(host.docker(&["ps"], Duration::from_secs(1)).is_err());
-    let sleepers = said(host, &["sh", "-c", "grep -lx sleep /proc/[0-9]*/comm | wc -l"]);
+    let sleepers = output_of(host, &["sh", "-c", "grep -lx sleep /proc/[0-9]*/comm | wc -l"]);
     assert_eq!(sleepers, "1", "containers go on");
     host.engine_resume().unwrap();
     let listed = host.docker(&["ps", "-q"], DOCKER).unwrap();
@@ -224,7 +227,7 @@ fn a_frozen_engine_is_only_silent(host: &Host) {
 }
 
 #[test]
-fn a_folder_of_somebody_else_is_never_emptied() {
+fn a_foreign_directory_is_never_emptied() {
     let Some(fixture) = Fixture::new("mtbforeign", [100, 123], |_| ()) else { return };
     let dir = &fixture.testbed.config().dir;
     fs::create_dir_all(dir).unwrap();

@@ -1,4 +1,4 @@
-//! The supervisor of a host does what unit files say, the shipped ones included; two testbeds live side by side.
+//! Tests that the supervisor follows unit files, including the shipped ones, and that two testbeds can coexist.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use muster_testbed::{Config, Host, UnitState};
 
-use crate::common::{Fixture, eventually, said};
+use crate::common::{Fixture, eventually, output_of};
 
 const SOON: Duration = Duration::from_secs(10);
 /// CAP_NET_ADMIN is bit 12.
@@ -50,9 +50,9 @@ fn units_run_as_their_files_say() {
     let Some(fixture) = Fixture::new("mtbunits", [100, 120], change) else { return };
     let hosts = fixture.testbed.up(1).unwrap();
     let host = &hosts[0];
-    assert_eq!(said(host, &["hostname"]), "oslo-1");
+    assert_eq!(output_of(host, &["hostname"]), "oslo-1");
     a_steady_unit_gets_what_it_asks_for_and_comes_back(host);
-    ends_are_treated_as_the_unit_says(host);
+    exits_are_handled_as_configured(host);
     eventually("units after the engine find it", SOON, || {
         host.exec(&["grep", "-q", "Server", "/run/later"]).unwrap().success()
     });
@@ -72,19 +72,22 @@ fn a_steady_unit_gets_what_it_asks_for_and_comes_back(host: &Host) {
     let status = host.unit_status("steady.service").unwrap();
     assert_eq!((status.state, status.starts), (UnitState::Up, 1));
     let pid = status.pid.unwrap().to_string();
-    let limits = said(host, &["grep", "-E", "CapBnd|NoNewPrivs|CapEff", &format!("/proc/{pid}/status")]);
+    let limits = output_of(host, &["grep", "-E", "CapBnd|NoNewPrivs|CapEff", &format!("/proc/{pid}/status")]);
     assert_eq!(limits.matches(NET_ADMIN_ONLY).count(), 2, "{limits}");
     assert!(limits.contains("NoNewPrivs:\t1"), "{limits}");
-    assert_eq!(said(host, &["stat", "-c", "%a", "/var/lib/muster/steady", "/run/steady/made"]), "750\n600");
-    let environment = said(host, &["cat", "/run/steady/env"]);
+    assert_eq!(
+        output_of(host, &["stat", "-c", "%a", "/var/lib/muster/steady", "/run/steady/made"]),
+        "750\n600"
+    );
+    let environment = output_of(host, &["cat", "/run/steady/env"]);
     for line in ["A=1", "B=unit", "STATE_DIRECTORY=/var/lib/muster/steady", "RUNTIME_DIRECTORY=/run/steady"] {
         assert!(environment.lines().any(|one| one == line), "{line} in {environment}");
     }
     assert!(!environment.contains("CARGO"), "nothing of the caller's environment");
 
-    said(host, &["sh", "-c", "echo B=file > /etc/muster/steady.env"]);
+    output_of(host, &["sh", "-c", "echo B=file > /etc/muster/steady.env"]);
     let began = Instant::now();
-    said(host, &["kill", "-9", &pid]);
+    output_of(host, &["kill", "-9", &pid]);
     eventually("it is started again", SOON, || {
         host.unit_status("steady").is_ok_and(|unit| unit.state == UnitState::Up && unit.starts == 2)
     });
@@ -93,7 +96,7 @@ fn a_steady_unit_gets_what_it_asks_for_and_comes_back(host: &Host) {
         "it says why it was started again"
     );
     eprintln!("restart after kill -9 with RestartSec=100ms: {:?}", began.elapsed());
-    assert!(said(host, &["cat", "/run/steady/env"]).contains("B=file"));
+    assert!(output_of(host, &["cat", "/run/steady/env"]).contains("B=file"));
 
     host.unit_stop("steady").unwrap();
     assert!(
@@ -102,10 +105,10 @@ fn a_steady_unit_gets_what_it_asks_for_and_comes_back(host: &Host) {
     );
     host.unit_start("steady").unwrap();
     host.unit_restart("steady").unwrap();
-    assert_eq!(said(host, &["grep", "-c", "pre", "/var/lib/muster/steady/order"]), "4");
+    assert_eq!(output_of(host, &["grep", "-c", "pre", "/var/lib/muster/steady/order"]), "4");
 }
 
-fn ends_are_treated_as_the_unit_says(host: &Host) {
+fn exits_are_handled_as_configured(host: &Host) {
     let began = Instant::now();
     host.unit_stop("stubborn").unwrap();
     let took = began.elapsed();
@@ -119,19 +122,19 @@ fn ends_are_treated_as_the_unit_says(host: &Host) {
 }
 
 fn orphans_are_reaped(host: &Host) {
-    said(host, &["sh", "-c", "(sleep 0.1 &) ; (sleep 0.1 &)"]);
+    output_of(host, &["sh", "-c", "(sleep 0.1 &) ; (sleep 0.1 &)"]);
     eventually("no zombie is left", SOON, || {
-        said(host, &["sh", "-c", "cat /proc/[0-9]*/stat 2>/dev/null | grep -c ') Z ' || true"]) == "0"
+        output_of(host, &["sh", "-c", "cat /proc/[0-9]*/stat 2>/dev/null | grep -c ') Z ' || true"]) == "0"
     });
 }
 
 fn another_testbed_lives_beside_it(host: &Host) {
     let other = Fixture::new("mtbother", [100, 121], |config| config.memory_bytes = Some(512 << 20)).unwrap();
     let beside = other.testbed.up(1).unwrap().remove(0);
-    assert_eq!(said(&beside, &["hostname"]), "h1");
+    assert_eq!(output_of(&beside, &["hostname"]), "h1");
     let limits = "cat /sys/fs/cgroup/memory/testbed-mtbother/h1/memory.limit_in_bytes /sys/fs/cgroup/testbed-mtbother/h1/memory.max";
     assert_eq!(
-        said(&beside, &["sh", "-c", &format!("{limits} 2>/dev/null || true")]),
+        output_of(&beside, &["sh", "-c", &format!("{limits} 2>/dev/null || true")]),
         (512 << 20).to_string()
     );
     other.end();
@@ -162,7 +165,7 @@ fn the_shipped_units_start_once_there_is_an_identity() {
     }
     let identities =
         "for d in agent coordinator; do mkdir -p /var/lib/muster/$d; touch /var/lib/muster/$d/identity; done";
-    said(&host, &["sh", "-c", identities]);
+    output_of(&host, &["sh", "-c", identities]);
     for (unit, words) in [
         ("muster-coordinator", "muster-coordinator run /usr/local/lib/muster:"),
         ("muster-agent", "muster-agent run /usr/local/lib/muster:"),
@@ -173,7 +176,7 @@ fn the_shipped_units_start_once_there_is_an_identity() {
             fs::read_to_string(host.log_file(unit)).is_ok_and(|log| log.contains(words))
         });
     }
-    // After a power cut everything starts by itself.
+    // After a power cut, all units start automatically.
     host.kill().unwrap();
     host.start().unwrap();
     eventually("all units are up after a reboot", SOON, || {
