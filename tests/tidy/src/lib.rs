@@ -4,6 +4,7 @@ pub mod advisories;
 pub mod design;
 pub mod licences;
 pub mod manual;
+pub mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
