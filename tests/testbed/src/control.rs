@@ -87,7 +87,7 @@ pub fn send_request(socket: &Path, verb: Verb, unit: &str, deadline: Duration) -
     reply.error.map_or(Ok(reply.units), |error| Err(anyhow!(error)))
 }
 
-/// Listens for ever in a thread; requests go into the channel one after the other.
+/// Listens indefinitely in a thread; requests go into the channel one after the other.
 pub fn listen(socket: &Path, sender: Sender<Incoming>) -> Result<()> {
     if socket.exists() {
         fs::remove_file(socket).context("removing the control socket of an earlier boot")?;
