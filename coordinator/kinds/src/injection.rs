@@ -79,7 +79,7 @@ pub fn payloads() -> BTreeSet<String> {
 }
 
 /// Validates a spec with each payload, and calls `accepted` for those that pass.
-fn judged(service: impl Fn(&str) -> String, accepted: impl Fn(&str, &str)) {
+fn check_payloads(service: impl Fn(&str) -> String, accepted: impl Fn(&str, &str)) {
     let (mut good, mut refused) = (0, 0);
     for payload in payloads() {
         let service = service(&payload);
@@ -98,7 +98,7 @@ fn judged(service: impl Fn(&str) -> String, accepted: impl Fn(&str, &str)) {
 #[test]
 fn a_parameter_of_postgres_is_read_back_as_it_was_written() {
     let service = |text: &str| json!({ "kind": "postgres", "parameters": { "my.text": text } }).to_string();
-    judged(service, |payload, service| {
+    check_payloads(service, |payload, service| {
         let rendered = postgres_ha(service).render(0);
         let file =
             rendered.files.iter().find(|file| file.content.contains("bootstrap:")).expect("Patroni's file");
@@ -117,7 +117,7 @@ fn a_variable_of_mariadb_stays_one_line() {
         file.expect("the server's file").content.lines().map(str::to_owned).collect::<Vec<_>>()
     };
     let plain = lines(&service("ANSI"));
-    judged(service, |payload, service| {
+    check_payloads(service, |payload, service| {
         let found = lines(service);
         let expected: Vec<String> =
             plain.iter().map(|line| line.replace("sql_mode=ANSI", &format!("sql_mode={payload}"))).collect();
@@ -130,13 +130,13 @@ fn a_variable_of_mariadb_stays_one_line() {
 fn a_name_is_nothing_but_a_name() {
     let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_-".contains(c);
     for field in NAMES {
-        let judge = |text: &str| problems(&field.replace('@', &json!(text).to_string()), &[]);
-        assert_eq!(judge("good"), [], "{field}");
+        let validate = |text: &str| problems(&field.replace('@', &json!(text).to_string()), &[]);
+        assert_eq!(validate("good"), [], "{field}");
         // Redis user names are never command-line arguments.
         let may_begin = |text: &str| field.contains("redis") || !text.starts_with('-');
         for payload in payloads() {
             let is_name = payload.chars().all(plain) && may_begin(&payload);
-            assert!(is_name || !judge(&payload).is_empty(), "{field} takes {payload:?}");
+            assert!(is_name || !validate(&payload).is_empty(), "{field} takes {payload:?}");
         }
     }
 }

@@ -14,7 +14,7 @@ use muster_model::view::HealthWord;
 use crate::facts::{kind_of, reason as general, service_facts};
 use crate::kind::parts::{all_serve, title};
 use crate::kind::{Kind, MemberFacts, ServiceFacts};
-use crate::model::drill::{DrillSpec, Fault, Hand, Target};
+use crate::model::drill::{DrillSpec, Fault, Injector, Target};
 use crate::state::format::FORMAT_4;
 use crate::state::{OperationKind, State};
 
@@ -26,7 +26,7 @@ const OBSERVE_LEAST: Millis = Millis::seconds(5);
 #[must_use]
 pub fn counts_after(drill: &DrillSpec, state: &State) -> Millis {
     let detection = state.spec().map(|spec| spec.detection).unwrap_or_default();
-    let lasts = if drill.by == Hand::Outside { 0 } else { drill.hold.0.0 };
+    let lasts = if drill.by == Injector::Outside { 0 } else { drill.hold.0.0 };
     let unnoticed = if drill.fault.kills_host() { 2 * detection.down_after().0 } else { 0 };
     Millis(OBSERVE_LEAST.0 + lasts + unnoticed)
 }

@@ -24,7 +24,7 @@ pub fn refused_by(state: &State, host: &HostId, shut_out: &[&Member]) -> Vec<Ipv
 
 /// A peer's host that has not yet reported that it blocks this member.
 #[must_use]
-pub fn lets_in<'a>(state: &'a State, id: MemberId, member: &Member) -> Option<&'a HostId> {
+pub fn unconfirmed_host<'a>(state: &'a State, id: MemberId, member: &Member) -> Option<&'a HostId> {
     let refuses = |host: &HostId| {
         let facts = state.hosts.get(host).map(|row| &row.facts);
         facts.is_some_and(|facts| addresses(member).all(|address| facts.shut_out.contains(&address)))

@@ -48,10 +48,10 @@ pub fn refusal(state: &State, name: &Name, to: &ServiceSpec) -> Option<Problem> 
     })
 }
 
-/// The spec against which a change to `to` is judged: `present`, but with the mode of `to` where that abandons a growth in
+/// The spec against which a change to `to` is checked: `present`, but with the mode of `to` where that abandons a growth in
 /// time, while the founder is the only member.
 #[must_use]
-pub fn as_judged(state: &State, name: &Name, mut present: ServiceSpec, to: &ServiceSpec) -> ServiceSpec {
+pub fn baseline_spec(state: &State, name: &Name, mut present: ServiceSpec, to: &ServiceSpec) -> ServiceSpec {
     let goes_back = slots(state, name, to).is_some_and(|(now, then)| now > 1 && then == 1);
     let is_growing =
         || service_facts(state, name, state.at).is_some_and(|facts| growth::founder(&facts).is_some());
@@ -66,7 +66,7 @@ pub fn as_judged(state: &State, name: &Name, mut present: ServiceSpec, to: &Serv
 pub fn rollback_refusal(state: &State, name: &Name, to: &ServiceSpec) -> Option<Problem> {
     let row = state.services.get(name)?;
     let kind = kind_of(row).filter(|kind| kind.can_grow())?;
-    let present = as_judged(state, name, (*row.spec).clone(), to);
+    let present = baseline_spec(state, name, (*row.spec).clone(), to);
     let refused =
         kind.may_become(name, &present, to).err().filter(|problem| row.formed && problem.path == "mode");
     refused.or_else(|| refusal(state, name, to))

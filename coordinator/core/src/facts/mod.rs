@@ -31,7 +31,7 @@ pub mod upgrade;
 use crate::kind::Policy;
 use std::collections::BTreeMap;
 
-use crate::facts::fencing::lets_in;
+use crate::facts::fencing::unconfirmed_host;
 use crate::kind::tls::{self, Tls};
 use crate::kind::{Kind, Layout, MemberFacts, Peer, ServiceFacts, ShutOut, rotate};
 use crate::kinds;
@@ -140,7 +140,7 @@ fn member_facts(state: &State, id: MemberId, member: &Member, now: Timestamp) ->
         kept: host_up && member.is_kept(),
         shut_out: member
             .shut_out
-            .map(|since| ShutOut { since, by_all: lets_in(state, id, member).is_none() }),
+            .map(|since| ShutOut { since, by_all: unconfirmed_host(state, id, member).is_none() }),
     }
 }
 
@@ -204,7 +204,7 @@ pub fn needed_secrets(state: &State) -> Vec<String> {
         wanted.flat_map(|(name, service)| missing_secrets(state, name, service)).collect();
     names.extend(state.operations.values().filter(|op| op.outcome.is_none()).flat_map(|operation| {
         let OperationKind::Procedure(procedure) = &operation.kind else { return Vec::new() };
-        rotate::to_make(procedure, &state.secrets)
+        rotate::next_values_needed(procedure, &state.secrets)
     }));
     names.extend(secrets::to_generate(state).chain(backups::missing_image_key(state)));
     names.sort();

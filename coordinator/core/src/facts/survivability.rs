@@ -69,14 +69,14 @@ pub fn with_standbys(
 #[must_use]
 pub fn of_facts(state: &State, kind: &dyn Kind, facts: &ServiceFacts<'_>) -> Survivability {
     let mut result = kind.survivability(facts);
-    for (host, why) in std::mem::take(&mut result.needs_word_with_clients) {
+    for (host, why) in std::mem::take(&mut result.needs_confirmation_with_clients) {
         // In a merged set of hosts, only the names tell where the members are.
         let is_beside = |client: &HostId| {
             let name = state.hosts.get(client).map(|row| &row.name);
             facts.members.iter().any(|member| member.host == host && Some(&member.host_name) == name)
         };
         if fences::clients(state, facts.name).any(|client| is_beside(&client.host)) {
-            result.needs_word.insert(host.clone());
+            result.needs_confirmation.insert(host.clone());
             result.stops_writes.entry(host).or_insert(why);
         }
     }

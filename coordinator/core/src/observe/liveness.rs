@@ -58,7 +58,7 @@ pub fn seen_since(state: &State, at: Timestamp) -> Option<State> {
 }
 
 /// The usual upper bound on the time until all coordinators have applied an entry.
-const ON_ITS_WAY: Millis = Millis::seconds(2);
+const REPLICATION_DELAY: Millis = Millis::seconds(2);
 
 /// Measures how long hosts have been down on this coordinator's own clock, across leader changes.
 ///
@@ -93,7 +93,7 @@ impl Outages {
         let down = state.hosts.iter().filter(|(_, host)| !host.is_up() && host.since < at);
         let later: BTreeMap<HostId, Timestamp> = down
             .map(|(id, host)| (id, host.since, seen_since(id, host)))
-            .filter(|(_, since, seen)| seen.since(*since) > ON_ITS_WAY)
+            .filter(|(_, since, seen)| seen.since(*since) > REPLICATION_DELAY)
             .map(|(id, _, seen)| (id.clone(), seen))
             .collect();
         let last = later.values().max()?;
@@ -150,8 +150,7 @@ pub struct Tracker {
 }
 
 impl Tracker {
-    /// A new leader has heard nobody: everyone counts as heard just now, and has twice the time unless the other hosts
-    /// report it as silent.
+    /// A new leader treats every host as just heard, and doubles its timeout unless the other hosts report it as silent.
     #[must_use]
     pub fn new(now: Timestamp) -> Self {
         Self {

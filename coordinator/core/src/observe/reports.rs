@@ -17,11 +17,11 @@ use crate::state::{Host, Member, Phase, State};
 /// and every change of the list is a log entry.
 const FOUND_MAX: usize = 50;
 
-/// What a report changes; empty = nothing. Nothing is said for a host that is unknown, down, or in another boot. Of an
-/// impaired host only the facts and the plan's generation count.
+/// The commands that record a report's changes. It is ignored if its host is unknown, down, or has another boot ID. For an
+/// impaired host, only the facts and the plan's generation count.
 #[must_use]
 pub fn from_report(state: &State, id: &HostId, report: &Report) -> Vec<Command> {
-    let present = |host: &&Host| host.is_attended() && host.boot.as_ref() == Some(&report.boot);
+    let present = |host: &&Host| host.receives_plans() && host.boot.as_ref() == Some(&report.boot);
     let Some(host) = state.hosts.get(id).filter(present) else { return Vec::new() };
     let mut commands = Vec::new();
     // First, because the other commands would make it stale.

@@ -129,7 +129,7 @@ impl History {
             !troubled.map(|(to, _)| to).chain(unproven).any(|to| sound.contains(to))
         });
         let has_members = |host: &HostId| state.members_on(host).any(|(_, member)| member.is_planned());
-        let counted = state.hosts.iter().filter(|(other, host)| host.is_attended() || has_members(other));
+        let counted = state.hosts.iter().filter(|(other, host)| host.receives_plans() || has_members(other));
         connected.count() * 2 > counted.count()
     }
 }

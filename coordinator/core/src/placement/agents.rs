@@ -12,7 +12,7 @@ pub fn lacks(host: &Host, feature: &str) -> bool {
     !host.facts.agent_version.is_empty() && !host.facts.supports(feature)
 }
 
-/// Whether the member, as it is or as it is to become, needs a feature that the host's agent lacks.
+/// Whether the member's current or pending rendering needs a feature that the host's agent lacks.
 #[must_use]
 pub fn is_too_old(host: &Host, member: &Member) -> bool {
     member.rendering.iter().chain(&member.pending).any(|rendering| {

@@ -93,14 +93,14 @@ fn needed(state: &State, name: &Name, service: &Service, now: Timestamp) -> Opti
     // rotation.
     let next = next_secret(&secret);
     let left = state.secrets.get(&next);
-    if is_asked_for(state, &secret, row.version) && !left.is_some_and(is_good) {
+    if is_being_rotated(state, &secret, row.version) && !left.is_some_and(is_good) {
         return need(next, left.map_or(0, |row| row.version));
     }
     if is_good(row) { None } else { need(secret, row.version) }
 }
 
 /// Whether a running rotation is to replace this version of the secret.
-fn is_asked_for(state: &State, secret: &str, version: u64) -> bool {
+fn is_being_rotated(state: &State, secret: &str, version: u64) -> bool {
     let running = state.operations.values().filter(|operation| operation.outcome.is_none());
     let mut asked = running.filter_map(|operation| match &operation.kind {
         OperationKind::Procedure(procedure) if procedure.name == rotate::NAME => {

@@ -85,7 +85,7 @@ pub struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// Collects it; absent if the revision is no longer known, or needs a secret that has no value.
+    /// `None` if the revision is no longer stored, or needs a secret that has no value.
     #[must_use]
     pub fn new(state: &'a State, service: &Name, revision: Revision) -> Option<Self> {
         let (service, row) = state.services.get_key_value(service)?;

@@ -26,7 +26,7 @@ use muster_model::image::pin::MemberImages;
 use muster_model::network::{HostNetwork, Mesh, MeshPeer, NetworkPlan};
 use muster_model::plan::{
     Act, Ask, Attachment, Copies, FloatingAddress, Guard, HostPlan, HttpAsk, Links, MemberPlan, Once, Probe,
-    Rendered, RespAsk, Run, S3Ask, S3What, Task, TaskKind, Telemetry, Watchdog, hash_of, mark_of,
+    Rendered, RespAsk, Run, S3Ask, S3Operation, Task, TaskKind, Telemetry, Watchdog, hash_of, mark_of,
 };
 use serde::Serialize;
 
@@ -92,10 +92,10 @@ impl<'a> Plans<'a> {
             return None;
         }
         if let Some(mesh) = &mut outline.network.mesh {
-            mesh.peers = self.peers.told(host);
+            mesh.peers = self.peers.rows_for(host);
         }
         for network in &mut outline.network.networks {
-            network.remote = self.blocks.get(&network.name)?.told(host);
+            network.remote = self.blocks.get(&network.name)?.rows_for(host);
         }
         let incarnation = state.platform.as_ref()?.incarnation;
         let members = outline.members.iter().filter_map(|(id, ..)| member_plan(state, &self.links, *id));
@@ -257,7 +257,7 @@ fn discarded(state: &State, host: &HostId) -> Vec<MemberId> {
     state.members_on(host).filter(|(_, member)| gone(member)).map(|(id, _)| id).collect()
 }
 
-/// It is to run: it was started, its host is not stopped for maintenance, and its volumes are not moving.
+/// Whether the member should run: it was started, its host is not stopped for maintenance, and its volumes are not moving.
 fn runs(state: &State, member: &Member) -> bool {
     member.started
         && state.hosts.get(&member.host).is_none_or(|host| !host.resting)
@@ -415,7 +415,7 @@ fn of_resp(resp: &RespAsk) -> Vec<String> {
 
 fn of_s3(s3: &S3Ask) -> Vec<String> {
     let users = match &s3.what {
-        S3What::ImportUsers(users) => users.as_slice(),
+        S3Operation::ImportUsers(users) => users.as_slice(),
         _ => &[],
     };
     s3.secret.iter().chain(users.iter().map(|user| &user.secret)).cloned().collect()

@@ -27,7 +27,7 @@ impl<'a, T: Serialize + Clone> Others<'a, T> {
     }
 
     /// The rows of all other hosts.
-    pub fn told(&self, host: &HostId) -> Vec<T> {
+    pub fn rows_for(&self, host: &HostId) -> Vec<T> {
         self.rows.iter().filter(|(of, _)| *of != host).map(|(_, row)| row.clone()).collect()
     }
 

@@ -82,12 +82,12 @@ fn moved(state: &State, name: &Name, now: Timestamp) -> Option<String> {
 /// Reports an automatic rollback, unless the service has changed since.
 fn undone(state: &State, name: &Name, now: Timestamp) -> Option<String> {
     let mut of_family = state.operations.values().filter(|op| state.root(&op.service) == name);
-    let by_itself = |op: &Operation| op.outcome.is_some_and(|(_, outcome)| outcome == Outcome::RolledBack);
-    let asked_for = |op: &Operation| {
+    let is_automatic = |op: &Operation| op.outcome.is_some_and(|(_, outcome)| outcome == Outcome::RolledBack);
+    let is_requested = |op: &Operation| {
         let back = matches!(op.kind, OperationKind::Rollback | OperationKind::RollbackTo { .. });
         back && op.actor != PLATFORM
     };
-    let last = of_family.rfind(|op| by_itself(op) || asked_for(op)).filter(|op| by_itself(op))?;
+    let last = of_family.rfind(|op| is_automatic(op) || is_requested(op)).filter(|op| is_automatic(op))?;
     let row = state.services.get(name)?;
     let (at, _) = last.outcome?;
     let still = row.rolled_back == Some(row.revision);

@@ -63,17 +63,17 @@ pub fn plan(
     view.changes = changes(state, &after, spec);
     view.affected = Some(affected(state, &after));
     view.warnings.extend(unused_images(spec, places));
-    let hopeful = with_all_hosts(&after, now);
-    placement(state, &after, &hopeful, (spec, places), &mut view);
+    let all_up = with_all_hosts(&after, now);
+    placement(state, &after, &all_up, (spec, places), &mut view);
     outgrown(state, &after, places, &mut view);
     app_review::review(state, &after, (spec, places), &mut view);
     super::host_access::review(state, &after, spec, &mut view);
     view.survivability = survivability::lines(&after, now, coordinators);
-    demands(state, hopeful, (spec, places), &mut view, now);
+    check_survive(state, all_up, (spec, places), &mut view, now);
     view.refusals.sort_by_key(|one| (one.line, one.column));
-    paper_only(&after, spec, &mut view);
+    shared_hosts(&after, spec, &mut view);
     excluded(&after, spec, &mut view);
-    taken_back(state, spec, &mut view);
+    reverted_settings(state, spec, &mut view);
     view.warnings.extend(costs(state, spec));
     view.warnings.extend(super::data_review::warnings(state, &after));
     view.warnings.extend(crate::kinds::tracing::warning(spec));
@@ -137,8 +137,8 @@ fn logins(kind: &dyn Kind, name: &Name, present: &ServiceSpec, written: &Service
                 "{name}: user `{user}` will lose access; to keep it, list it under `users:`"
             ));
         }
-        let old = leads_to(kind, name, present, user)?;
-        let new = leads_to(kind, name, written, user).filter(|new| *new != old)?;
+        let old = database_of(kind, name, present, user)?;
+        let new = database_of(kind, name, written, user).filter(|new| *new != old)?;
         Some(format!(
             "{name}: connection strings of user `{user}` will point to `{new}` instead of `{old}`, where its data stays; to keep them, \
              assign `{old}` to that user in the spec"
@@ -148,7 +148,7 @@ fn logins(kind: &dyn Kind, name: &Name, present: &ServiceSpec, written: &Service
 }
 
 /// The database, or the bucket, that a user's connection strings name.
-fn leads_to(kind: &dyn Kind, name: &Name, spec: &ServiceSpec, user: &str) -> Option<String> {
+fn database_of(kind: &dyn Kind, name: &Name, spec: &ServiceSpec, user: &str) -> Option<String> {
     let strings = kind.endpoints(name, spec, &[], &BTreeMap::new(), Some(user));
     let (_, path) = strings.first()?.url.rsplit_once("@/")?;
     path.split('?').next().filter(|what| !what.is_empty()).map(str::to_owned)
@@ -389,7 +389,7 @@ fn text<T: serde::Serialize>(value: &T) -> Option<String> {
 fn placement(
     state: &State,
     after: &State,
-    hopeful: &State,
+    all_up: &State,
     (spec, places): (&PlatformSpec, &Places),
     view: &mut PlanView,
 ) {
@@ -422,7 +422,7 @@ fn placement(
         let line = format!("{name}: {} of {wanted} members can be placed: {why}", placed(after));
         let known = state.services.get(name).is_some_and(|s| s.spec == service.spec);
         view.placement.push(line.clone());
-        if placed(hopeful) >= wanted || known || policy_of(service).auxiliary {
+        if placed(all_up) >= wanted || known || policy_of(service).auxiliary {
             view.warnings.push(line);
         } else {
             let found = refusals::no_host(after, spec, places, name, line, &why);
@@ -434,9 +434,10 @@ fn placement(
         }
     }
     for (name, service) in &spec.services {
-        for stranger in refusals::strangers(after, name, service, places) {
-            if !view.refusals.contains(&stranger) {
-                view.warnings.push(format!("service {name}: {}: {}", stranger.message, stranger.help));
+        for unknown_host in refusals::unknown_hosts(after, name, service, places) {
+            if !view.refusals.contains(&unknown_host) {
+                view.warnings
+                    .push(format!("service {name}: {}: {}", unknown_host.message, unknown_host.help));
             }
         }
     }
@@ -458,28 +459,28 @@ fn outgrown(state: &State, after: &State, places: &Places, view: &mut PlanView) 
 
 /// Where members would be if every host were up.
 fn with_all_hosts(after: &State, now: Timestamp) -> State {
-    let mut hopeful = after.clone();
-    for host in hopeful.hosts.values_mut() {
+    let mut all_up = after.clone();
+    for host in all_up.hosts.values_mut() {
         host.liveness = Liveness::Up;
     }
-    settle(&mut hopeful, now);
-    hopeful
+    settle(&mut all_up, now);
+    all_up
 }
 
 /// Checks the placement against `survive`. Current failures are ignored, so that a spec can be applied during an outage or a
 /// rolling update. An unchanged service gets a warning instead of a refusal.
-fn demands(
+fn check_survive(
     state: &State,
-    mut hopeful: State,
+    mut all_up: State,
     (spec, places): (&PlatformSpec, &Places),
     view: &mut PlanView,
     now: Timestamp,
 ) {
-    for member in hopeful.members.values_mut() {
+    for member in all_up.members.values_mut() {
         member.observed = None;
     }
     for (name, service) in &spec.services {
-        let found = refusals::demands(&hopeful, name, service, places, now);
+        let found = refusals::check_survive(&all_up, name, service, places, now);
         if state.services.get(name).is_some_and(|row| *row.spec == *service) {
             view.warnings.extend(found.into_iter().map(|one| format!("{}: {}", one.message, one.help)));
         } else {
@@ -509,7 +510,7 @@ fn excluded(after: &State, spec: &PlatformSpec, view: &mut PlanView) {
 }
 
 /// Warns of settings that a command has changed since the last apply, and that this file reverts.
-fn taken_back(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
+fn reverted_settings(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
     let Some(platform) = &state.platform else { return };
     let Some(file) = super::spec_file::parse_applied(&platform.yaml, &platform.spec) else { return };
     let settings = |spec: &PlatformSpec, name: &Name| {
@@ -536,7 +537,7 @@ fn taken_back(state: &State, spec: &PlatformSpec, view: &mut PlanView) {
 }
 
 /// Warns of members with data that share a host, and so are not redundant.
-fn paper_only(after: &State, spec: &PlatformSpec, view: &mut PlanView) {
+fn shared_hosts(after: &State, spec: &PlatformSpec, view: &mut PlanView) {
     for name in spec.services.keys() {
         for (member, service) in after.family(name) {
             let hosts: Vec<_> = after.members_of(member).into_values().map(|(_, m)| m.host.clone()).collect();

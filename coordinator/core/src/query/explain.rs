@@ -7,7 +7,7 @@ use muster_model::view::{EventView, ExplainSection, ExplainView, HostMember};
 use crate::facts::{brake, kind_of, per_host, placed_layout, service_facts};
 use crate::kind::{Layout, MemberFacts, ServiceFacts, UpdateStep, why_not_ready};
 use crate::placement::scheduler;
-use crate::reconcile::{maintenance_waits, may_start, replace_refusal, rests, surplus_waits};
+use crate::reconcile::{maintenance_waits, may_start, replace_refusal, rests, surplus_status};
 use crate::state::{State, Step};
 
 /// The number of events shown.
@@ -185,7 +185,7 @@ fn gates(state: &State, facts: &ServiceFacts<'_>, now: Timestamp) -> Vec<String>
         UpdateStep::Wait(why) | UpdateStep::Fail(why) => lines.push(format!("updates are blocked: {why}")),
         UpdateStep::Done | UpdateStep::Recreate(_) | UpdateStep::Switch { .. } => {}
     }
-    lines.extend(surplus_waits(state, facts.name, now));
+    lines.extend(surplus_status(state, facts.name, now));
     lines
 }
 

@@ -105,7 +105,7 @@ pub fn locate(state: &State, id: &str, slot: Option<&Slot>) -> Result<Location, 
 
 /// Whether a host can read or restore kept volumes now.
 pub(super) fn is_readable(state: &State, host: &Host) -> Result<(), Reason> {
-    if !host.is_attended() {
+    if !host.receives_plans() {
         return Err(host_down(&host.name));
     }
     is_upgraded(state, host).then_some(()).ok_or_else(|| needs_upgrade(&host.name))

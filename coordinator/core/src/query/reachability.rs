@@ -78,8 +78,9 @@ fn floating(state: &State, point: &EntryPoint<'_>) -> Option<Vec<(HealthWord, Re
 fn may_serve(state: &State, member: &Member) -> bool {
     let host = state.hosts.get(&member.host);
     may_receive(state, member)
-        || host
-            .is_some_and(|host| !host.is_attended() && !host.resting && host.silence != Some(Silence::Lost))
+        || host.is_some_and(|host| {
+            !host.receives_plans() && !host.resting && host.silence != Some(Silence::Lost)
+        })
         || member.observed.as_ref().is_some_and(|seen| seen.facts.contains_key(UNPROBED))
 }
 

@@ -40,7 +40,7 @@ pub fn before(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diagno
             Some(written) => present(state, places, (name, service), written, &mut found),
         }
     }
-    found.extend(new_services(state, spec).filter_map(|name| kept_for_drills(name, places)));
+    found.extend(new_services(state, spec).filter_map(|name| reserved_for_drills(name, places)));
     found.extend(too_many(spec, places));
     found.extend(super::upgrade_gate::refusals(state, spec, places));
     subnets(state, platform.spec.as_ref(), spec, places, &mut found);
@@ -52,7 +52,7 @@ fn new_services<'a>(state: &State, spec: &'a PlatformSpec) -> impl Iterator<Item
 }
 
 /// Refuses names such as `drill-7`. They are reserved for drill writers, which are deleted with their data.
-fn kept_for_drills(name: &Name, places: &Places) -> Option<Diagnostic> {
+fn reserved_for_drills(name: &Name, places: &Places) -> Option<Diagnostic> {
     let number = name.as_str().strip_prefix("drill-")?;
     (!number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())).then(|| {
         let message = format!("the name `{name}` is reserved for a drill's writer");
@@ -158,7 +158,7 @@ fn networks_of(state: &State, name: &Name, written: &ServiceSpec) -> Option<(Str
 /// A change that the kind refuses once the service has members.
 fn change_of(state: &State, name: &Name, service: &Service, written: &ServiceSpec) -> Option<Problem> {
     let kind = kind_of(service).filter(|_| !state.members_of(name).is_empty())?;
-    let present = growth::as_judged(state, name, as_served(state, name, service, written), written);
+    let present = growth::baseline_spec(state, name, as_served(state, name, service, written), written);
     let Err(problem) = kind.may_become(name, &present, written) else {
         let of_data = || kind.data_refusal(&service_facts(state, name, state.at)?, written);
         return growth::refusal(state, name, written).or_else(of_data);
@@ -266,7 +266,7 @@ pub fn no_host(
         }
         _ => MORE_HOSTS.to_owned(),
     };
-    let mut found = strangers(after, owner, written, places);
+    let mut found = unknown_hosts(after, owner, written, places);
     found.push(places.diagnostic(&format!("services.{owner}.{field}"), message, help));
     found
 }
@@ -309,7 +309,7 @@ fn count_field(spec: &ServiceSpec) -> &'static str {
 }
 
 /// Reports unknown hosts in `place.hosts`.
-pub fn strangers(state: &State, name: &Name, spec: &ServiceSpec, places: &Places) -> Vec<Diagnostic> {
+pub fn unknown_hosts(state: &State, name: &Name, spec: &ServiceSpec, places: &Places) -> Vec<Diagnostic> {
     let known: Vec<&str> = state.hosts.values().map(|host| host.name.as_str()).collect();
     let unknown = spec.place.hosts.iter().enumerate().filter(|(_, host)| !known.contains(&host.as_str()));
     let tell = |(index, host): (usize, &Name)| {
@@ -324,7 +324,7 @@ pub fn strangers(state: &State, name: &Name, spec: &ServiceSpec, places: &Places
 }
 
 /// Enforces `survive`, with one diagnostic for each host or zone whose loss would stop the service.
-pub fn demands(
+pub fn check_survive(
     after: &State,
     name: &Name,
     spec: &ServiceSpec,

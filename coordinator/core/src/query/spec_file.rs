@@ -8,7 +8,7 @@ use muster_model::plan::CopySchedule;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Diagnostic;
 use muster_spec::catalog::{self, Supplied};
-use muster_spec::{MISTAKES_MAX, Parsed, Places};
+use muster_spec::{DIAGNOSTICS_MAX, Parsed, Places};
 use serde_json::Value;
 
 use super::engine_pins::Pins;
@@ -69,7 +69,7 @@ pub fn parse(yaml: &str) -> Result<Parsed, Vec<Diagnostic>> {
 pub fn parse_with(yaml: &str, options: &Options<'_>) -> Result<Parsed, Vec<Diagnostic>> {
     read(yaml, Library::new(options.present, options.supplied), options).map_err(|mut found| {
         found.sort_by_key(|diagnostic| (diagnostic.line, diagnostic.column));
-        found.truncate(MISTAKES_MAX);
+        found.truncate(DIAGNOSTICS_MAX);
         found
     })
 }

@@ -25,7 +25,7 @@ use crate::placement::shared_volumes::separated;
 use crate::query::creating::is_creating;
 use crate::query::detail::details;
 use crate::query::reason;
-use crate::reconcile::{held_updates, may_start, rests, surplus_waits};
+use crate::reconcile::{held_updates, may_start, rests, surplus_status};
 use crate::state::{DrillReport, FAILURE_KEY, Host, Impaired, Member, Operation, Phase, Service, State};
 
 /// What the leader knows beyond the replicated state.
@@ -225,7 +225,7 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
         }
         health.reasons.splice(..0, held);
         health.reasons.extend(unplaced);
-        if let Some(why) = surplus_waits(state, name, local.now) {
+        if let Some(why) = surplus_status(state, name, local.now) {
             health.word = health.word.max(HealthWord::Degraded);
             health.reasons.push(reason::surplus_member_remains(why));
         }

@@ -159,7 +159,7 @@ fn loss(
         copies: u32::try_from(ready.count()).unwrap_or(u32::MAX),
         copies_left: u32::try_from(left).unwrap_or(u32::MAX),
         bears_another: goes_on && bears_another(after, name, now),
-        repair: repair(after, name, row, hosts, result.needs_word.contains(first)),
+        repair: repair(after, name, row, hosts, result.needs_confirmation.contains(first)),
         why,
         may_lose,
     })
@@ -176,7 +176,7 @@ fn bears_another(after: &State, name: &Name, now: Timestamp) -> bool {
 }
 
 /// Describes when the lost members would be restored, and whether that needs an operator's confirmation.
-fn repair(after: &State, name: &Name, row: &Service, hosts: &[HostId], needs_word: bool) -> String {
+fn repair(after: &State, name: &Name, row: &Service, hosts: &[HostId], needs_confirmation: bool) -> String {
     let Some(layout) = layout_of(name, row) else { return String::new() };
     let members = after.members_of(name);
     let lost: Vec<u32> =
@@ -192,7 +192,7 @@ fn repair(after: &State, name: &Name, row: &Service, hosts: &[HostId], needs_wor
     if layout.exclusive || policy_of(row).keeps_hosts || !lost.iter().all(room) {
         return "when the host returns".to_owned();
     }
-    if needs_word {
+    if needs_confirmation {
         return "when the host returns, or after `muster op continue`".to_owned();
     }
     if !layout.has_data && row.spec.replace_after.is_none_or(|span| span.0.0 == 0) {

@@ -26,7 +26,7 @@ pub use hosts::removal::{Release, release as release_host};
 pub use jobs::{launch_blocker, one_off, rehearsal, run_refusal};
 pub use members::dependencies::awaited_prerequisite;
 pub use members::expand::kept_image;
-pub use members::retire::surplus_waits;
+pub use members::retire::surplus_status;
 pub use members::start::may_start;
 pub use operations::host_loss::present_facts;
 #[cfg(test)]
@@ -57,9 +57,9 @@ use crate::state::command::{Act, Command, CommandKind};
 #[derive(Clone, Copy)]
 pub enum Reconciler {
     /// Depends only on the state, so it needs to run only after a change.
-    Changes(fn(&State) -> Vec<Command>),
+    OnChange(fn(&State) -> Vec<Command>),
     /// Also depends on the time, so it runs on every tick.
-    Times(fn(&State, Timestamp) -> Vec<Command>),
+    Timed(fn(&State, Timestamp) -> Vec<Command>),
 }
 
 impl Reconciler {
@@ -67,8 +67,8 @@ impl Reconciler {
     #[must_use]
     pub fn look(self, state: &State, now: Timestamp) -> Vec<Command> {
         match self {
-            Self::Changes(look) => look(state),
-            Self::Times(look) => look(state, now),
+            Self::OnChange(look) => look(state),
+            Self::Timed(look) => look(state, now),
         }
     }
 }
@@ -76,36 +76,36 @@ impl Reconciler {
 /// All reconcilers by name, in the order in which they run.
 pub const ALL: &[(&str, Reconciler)] = &[
     // First: of several decisions about one service, only the first takes effect in a round.
-    ("fence", Reconciler::Times(members::fence::fence)),
-    ("entry", Reconciler::Times(entry::entry)),
-    ("copies", Reconciler::Times(copies::copies)),
-    ("expand", Reconciler::Changes(members::expand::expand)),
-    ("retire", Reconciler::Times(members::retire::retire)),
-    ("follow", Reconciler::Changes(members::follow::follow)),
-    ("admit", Reconciler::Times(members::unfence::admit)),
-    ("blocks", Reconciler::Changes(hosts::blocks::blocks)),
-    ("place", Reconciler::Times(members::place::place)),
-    ("networks", Reconciler::Changes(members::networks::networks)),
-    ("render", Reconciler::Changes(members::render::render)),
-    ("bootstrap", Reconciler::Times(members::bootstrap::bootstrap)),
-    ("start", Reconciler::Times(members::start::start)),
-    ("traffic", Reconciler::Times(members::traffic::traffic)),
-    ("jobs", Reconciler::Times(jobs::jobs)),
-    ("statements", Reconciler::Times(jobs::statements::statements)),
-    ("backups", Reconciler::Times(backups::backups)),
-    ("clones", Reconciler::Times(clones::clones)),
+    ("fence", Reconciler::Timed(members::fence::fence)),
+    ("entry", Reconciler::Timed(entry::entry)),
+    ("copies", Reconciler::Timed(copies::copies)),
+    ("expand", Reconciler::OnChange(members::expand::expand)),
+    ("retire", Reconciler::Timed(members::retire::retire)),
+    ("follow", Reconciler::OnChange(members::follow::follow)),
+    ("admit", Reconciler::Timed(members::unfence::admit)),
+    ("blocks", Reconciler::OnChange(hosts::blocks::blocks)),
+    ("place", Reconciler::Timed(members::place::place)),
+    ("networks", Reconciler::OnChange(members::networks::networks)),
+    ("render", Reconciler::OnChange(members::render::render)),
+    ("bootstrap", Reconciler::Timed(members::bootstrap::bootstrap)),
+    ("start", Reconciler::Timed(members::start::start)),
+    ("traffic", Reconciler::Timed(members::traffic::traffic)),
+    ("jobs", Reconciler::Timed(jobs::jobs)),
+    ("statements", Reconciler::Timed(jobs::statements::statements)),
+    ("backups", Reconciler::Timed(backups::backups)),
+    ("clones", Reconciler::Timed(clones::clones)),
     // Before `operate`, so that a cancellation makes the step that would inject the fault stale.
-    ("drills", Reconciler::Times(drill_schedule::drills)),
-    ("procedure", Reconciler::Times(operations::procedure::due)),
-    ("drain", Reconciler::Times(hosts::drain::drain)),
-    ("maintenance", Reconciler::Times(hosts::maintenance::maintenance)),
-    ("mend", Reconciler::Times(members::repair::mend)),
-    ("rollout", Reconciler::Changes(operations::rollout::rollout)),
-    ("asked", Reconciler::Times(operations::pending_restart::asked)),
-    ("operate", Reconciler::Times(operations::operate::operate)),
-    ("unguard", Reconciler::Times(members::unguard::unguard)),
-    ("authority", Reconciler::Changes(hosts::ca_rotation::authority)),
-    ("publish", Reconciler::Changes(hosts::publish::publish)),
+    ("drills", Reconciler::Timed(drill_schedule::drills)),
+    ("procedure", Reconciler::Timed(operations::procedure::due)),
+    ("drain", Reconciler::Timed(hosts::drain::drain)),
+    ("maintenance", Reconciler::Timed(hosts::maintenance::maintenance)),
+    ("mend", Reconciler::Timed(members::repair::repair)),
+    ("rollout", Reconciler::OnChange(operations::rollout::rollout)),
+    ("asked", Reconciler::Timed(operations::pending_restart::asked)),
+    ("operate", Reconciler::Timed(operations::operate::operate)),
+    ("unguard", Reconciler::Timed(members::unguard::unguard)),
+    ("authority", Reconciler::OnChange(hosts::ca_rotation::authority)),
+    ("publish", Reconciler::OnChange(hosts::publish::publish)),
 ];
 
 /// Runs all reconcilers.
@@ -126,7 +126,7 @@ pub fn run_again(state: &State, now: Timestamp) -> Vec<Command> {
     if state.platform.is_none() {
         return Vec::new();
     }
-    let timed = ALL.iter().filter(|(_, reconciler)| matches!(reconciler, Reconciler::Times(_)));
+    let timed = ALL.iter().filter(|(_, reconciler)| matches!(reconciler, Reconciler::Timed(_)));
     timed.flat_map(|(_, reconciler)| reconciler.look(state, now)).collect()
 }
 

@@ -35,7 +35,7 @@ pub fn of(state: &State, before: &State, name: &Name) -> Result<Adoption, String
     }
     is_unknown(state, before, name)?;
     let services: Services = before.family(name).map(|(name, row)| (name.clone(), row.clone())).collect();
-    has_what_it_uses(state, before, &services)?;
+    has_dependencies(state, before, &services)?;
     has_host_mounts(state, name, row)?;
     let members = members(state, before, &services)?;
     let declared = declared_secrets(before, name);
@@ -82,7 +82,7 @@ fn is_unknown(state: &State, before: &State, name: &Name) -> Result<(), String> 
 }
 
 /// Requires the services that these ones use. Without them, members would be rendered differently and might restart.
-fn has_what_it_uses(state: &State, before: &State, services: &Services) -> Result<(), String> {
+fn has_dependencies(state: &State, before: &State, services: &Services) -> Result<(), String> {
     for (name, row) in services {
         let uses = kind_of(row).map(|kind| kind.reads(&row.spec)).unwrap_or_default();
         let known = |used: &Name| state.services.contains_key(used) || services.contains_key(used);
@@ -147,7 +147,7 @@ fn networks(state: &State, before: &State, members: &Members) -> Result<BTreeMap
         let Some(was) = before.spec().and_then(|spec| spec.network(name)) else { continue };
         match now {
             None => {
-                if let Some(other) = in_its_place(state, was.subnet) {
+                if let Some(other) = overlapping(state, was.subnet) {
                     return Err(format!(
                         "its network {name} had subnet {}, which now overlaps {other}; apply a spec that gives {other} another subnet",
                         was.subnet
@@ -168,7 +168,7 @@ fn networks(state: &State, before: &State, members: &Members) -> Result<BTreeMap
 }
 
 /// Names the existing network, or the mesh, that overlaps `subnet`.
-fn in_its_place(state: &State, subnet: Ipv4Net) -> Option<String> {
+fn overlapping(state: &State, subnet: Ipv4Net) -> Option<String> {
     let spec = state.spec()?;
     let used = spec.networks.keys().chain(state.blocks.keys());
     let used = used.filter_map(|name| Some((format!("network {name}"), spec.network(name)?.subnet)));

@@ -140,7 +140,7 @@ impl StateCopy {
             forget_unplanned(&mut state, host, plan, &mut notes);
             for of_plan in &plan.members {
                 match state.members.get_mut(of_plan.member).filter(|row| row.host == *host) {
-                    Some(row) => take(row, of_plan, renderings.get(&of_plan.member)),
+                    Some(row) => restore_from_plan(row, of_plan, renderings.get(&of_plan.member)),
                     None => add(&mut state, host, of_plan, &mut notes),
                 }
             }
@@ -243,7 +243,7 @@ fn forget_unplanned(state: &mut State, host: &HostId, plan: &HostPlan, notes: &m
     });
 }
 
-fn take(row: &mut Member, of_plan: &MemberPlan, note: Option<&RenderingNote>) {
+fn restore_from_plan(row: &mut Member, of_plan: &MemberPlan, note: Option<&RenderingNote>) {
     let mut rendered = of_plan.rendered.clone();
     rendered.probes.retain(|probe| probe.name != crate::kind::monitor::PROBE);
     let hash = Rendering::hash(&rendered, of_plan.guard.as_ref());
@@ -282,7 +282,7 @@ fn add(state: &mut State, host: &HostId, of_plan: &MemberPlan, notes: &mut Vec<S
         return;
     }
     let mut row = Member::placed(of_plan.slot.clone(), host.clone(), true, Timestamp(0));
-    take(&mut row, of_plan, None);
+    restore_from_plan(&mut row, of_plan, None);
     state.members.insert(of_plan.member, row);
     notes.push(format!("{title} is newer than the recovery copy; restored from its host plan"));
 }

@@ -81,7 +81,7 @@ fn a_database_that_was_found_is_known_again_and_nothing_is_started_again() {
 }
 
 #[test]
-fn what_cannot_be_taken_back_as_it_runs_is_refused_with_what_to_do() {
+fn an_impossible_adoption_is_refused_with_a_hint() {
     let (mut world, before, _) = set_back(postgres());
     let pg = name("pg-main");
     let refused = |state: &State, before: &State, service: &str| {
@@ -181,7 +181,7 @@ fn a_member_with_an_address_of_another_member_or_of_another_host_is_refused() {
 }
 
 #[test]
-fn what_is_taken_back_is_in_the_spec_and_newer_than_every_decision_before() {
+fn an_adopted_service_enters_the_spec_and_makes_earlier_decisions_stale() {
     let (mut world, before, _) = set_back(postgres());
     let found = adoption::of(&world.state, &before, &name("pg-main")).unwrap();
     let index = world.must(CommandKind::AdoptService(Box::new(found))).index;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::*;
 
 #[test]
-fn a_database_is_formed_once_its_first_member_leads_and_the_others_join() {
+fn a_database_is_formed_once_it_has_a_primary_and_the_others_join() {
     let mut world = World::new(3);
     world.apply_spec(&spec(postgres()));
     let mut first_starts = Vec::new();
@@ -39,7 +39,7 @@ fn members_of_one_service_are_on_different_hosts_with_their_own_addresses() {
 }
 
 #[test]
-fn nothing_is_proposed_on_a_platform_at_rest() {
+fn a_converged_platform_proposes_no_commands() {
     let mut world = World::with_postgres();
     assert_eq!(reconcile::run(&world.state, world.now), Vec::new());
     let before = world.state.clone();
@@ -58,7 +58,7 @@ fn every_container_is_started_once_while_the_cluster_is_formed() {
 }
 
 #[test]
-fn a_spec_without_enough_hosts_waits_in_words_and_goes_on_when_they_join() {
+fn a_spec_without_enough_hosts_reports_why_and_continues_when_they_join() {
     let mut world = World::new(2);
     world.apply_spec(&spec(postgres()));
     world.run_for(Millis::seconds(20));
@@ -72,7 +72,7 @@ fn a_spec_without_enough_hosts_waits_in_words_and_goes_on_when_they_join() {
 }
 
 #[test]
-fn an_asynchronous_replica_may_not_lead_before_it_was_seen_with_its_data() {
+fn an_asynchronous_replica_cannot_be_promoted_before_it_has_data() {
     let mut world = World::new(3);
     world.apply_spec(&spec(serde_json::json!({ "pg-main": { "kind": "postgres", "synchronous": false } })));
     let mut held = BTreeSet::new();

@@ -21,7 +21,7 @@ fn follow(follower: CaFollower, mark: &str) -> CommandKind {
 }
 
 /// A started rotation with two hosts and a coordinator, none of which has renewed its certificate.
-fn begun() -> (World, String) {
+fn rotating() -> (World, String) {
     let mut world = World::new(2);
     world.must(CommandKind::PutSecret {
         name: CA_KEY.to_owned(),
@@ -40,7 +40,7 @@ fn rotates(world: &World) -> bool {
 
 #[test]
 fn it_ends_when_every_agent_and_coordinator_has_followed_and_not_before() {
-    let (mut world, mark) = begun();
+    let (mut world, mark) = rotating();
     let ca = world.state.ca.clone().unwrap();
     assert_eq!((ca.bundle().as_str(), ca.version), ("B\nA\n", 2));
     assert_eq!(world.state.secrets[CA_KEY].sealed, "key of B");
@@ -62,7 +62,7 @@ fn it_ends_when_every_agent_and_coordinator_has_followed_and_not_before() {
 
 #[test]
 fn a_second_one_is_refused_while_one_is_under_way_and_on_another_ca() {
-    let (mut world, mark) = begun();
+    let (mut world, mark) = rotating();
     let refused = world.propose(new_ca("C", "B")).unwrap_err();
     assert!(refused.to_string().contains("already in progress"), "{refused}");
     for follower in world.state.ca_waits_for() {
@@ -77,8 +77,8 @@ fn a_second_one_is_refused_while_one_is_under_way_and_on_another_ca() {
 }
 
 #[test]
-fn a_host_that_is_given_up_or_removed_is_not_waited_for() {
-    let (mut world, mark) = begun();
+fn an_abandoned_or_removed_host_is_not_awaited() {
+    let (mut world, mark) = rotating();
     world.must(follow(CaFollower::Coordinator(1), &mark));
     world.must(follow(CaFollower::Host(host_id(1)), &mark));
     let refused = world.propose(CommandKind::CaWithout { host: host_id(1) }).unwrap_err();
@@ -92,7 +92,7 @@ fn a_host_that_is_given_up_or_removed_is_not_waited_for() {
     assert!(!rotates(&world));
     assert!(world.propose(CommandKind::CaWithout { host: host_id(2) }).is_err(), "none is under way");
 
-    let (mut world, mark) = begun();
+    let (mut world, mark) = rotating();
     world.must(follow(CaFollower::Coordinator(1), &mark));
     world.must(follow(CaFollower::Host(host_id(1)), &mark));
     world.down(2);

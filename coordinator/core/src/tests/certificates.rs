@@ -37,7 +37,7 @@ fn make(world: &mut World) {
 }
 
 #[test]
-fn it_names_members_and_proxies_and_is_made_anew_when_they_change_or_its_time_comes() {
+fn a_certificate_names_members_and_proxies_and_is_reissued_on_change_or_renewal() {
     let mut world = World::with_postgres();
     let need = due(&world).pop().unwrap();
     let addresses = |of: &[&str]| -> BTreeSet<String> {
@@ -104,7 +104,7 @@ fn connection_strings_say_what_members_have_and_files_of_today_are_not_changed_b
 }
 
 #[test]
-fn a_wish_that_was_given_up_keeps_no_certificate_from_being_renewed() {
+fn a_cancelled_rotation_does_not_block_renewal() {
     let mut world = World::with_postgres();
     make(&mut world);
     let ask = |world: &mut World| {

@@ -10,7 +10,7 @@ const AT_ONCE: Millis = Millis(0);
 const COUNTS: Millis = Millis::seconds(15);
 
 /// A drill that was just started, on a service of one member.
-fn begun(fault: &str) -> World {
+fn new_drill(fault: &str) -> World {
     let mut world = World::new(2);
     world.apply_spec(&spec(serde_json::json!({ "cache": { "kind": "redis", "mode": "single" } })));
     world.run_until("ready", |state| state.members.len() == 1 && all_ready(state));
@@ -27,7 +27,7 @@ fn drill(world: &mut World) -> &mut Operation {
 
 /// A drill whose writer writes steadily.
 fn warm(fault: &str) -> World {
-    let mut world = begun(fault);
+    let mut world = new_drill(fault);
     world.run_until("the writer writes", |state| {
         state.operations.values().any(|drill| drill.step == Step::Drill(DrillStep::WarmUp))
     });
@@ -65,25 +65,25 @@ fn next(world: &World, span: Millis) -> Option<Advance> {
 }
 
 /// Applies the drill's next step.
-fn go_on(world: &mut World) {
+fn take_step(world: &mut World) {
     let next = next(world, AT_ONCE).expect("it has a next step");
     world.must(CommandKind::Advance(Box::new(next)));
 }
 
 #[test]
 fn a_drill_says_once_what_it_waits_for() {
-    let mut world = begun("kill-container");
-    go_on(&mut world);
+    let mut world = new_drill("kill-container");
+    take_step(&mut world);
     let waits = next(&world, AT_ONCE).expect("it has not said so yet");
     assert_eq!((waits.step, waits.status.code()), (None, "drill-awaits-writer-placement"));
-    go_on(&mut world);
+    take_step(&mut world);
     assert_eq!(next(&world, AT_ONCE), None);
 }
 
 #[test]
 fn a_drill_whose_writer_does_not_come_in_time_is_undone_and_remembers_why_it_failed() {
-    let mut world = begun("kill-container");
-    go_on(&mut world);
+    let mut world = new_drill("kill-container");
+    take_step(&mut world);
     let late = next(&world, Millis::seconds(180)).expect("its time is over");
     assert_eq!(late.step, Some(Step::Drill(DrillStep::CleanUp)));
     let failure = late.drill.and_then(|drill| drill.failure);
@@ -92,7 +92,7 @@ fn a_drill_whose_writer_does_not_come_in_time_is_undone_and_remembers_why_it_fai
 
 #[test]
 fn a_drill_remembers_its_target_and_the_targets_host() {
-    let world = begun("kill-container");
+    let world = new_drill("kill-container");
     let (member, row) = world.state.members_of(&name("cache"))[&1];
     let placed = next(&world, AT_ONCE).and_then(|next| next.drill).expect("it places its writer");
     assert_eq!((placed.target, placed.target_host.as_ref()), (Some(member), Some(&row.host)));
@@ -101,7 +101,7 @@ fn a_drill_remembers_its_target_and_the_targets_host() {
 #[test]
 fn the_writer_may_be_on_the_targets_host_only_when_every_member_is_hit() {
     for (fault, anywhere) in [("kill-container", false), ("full-outage", true)] {
-        let world = begun(fault);
+        let world = new_drill(fault);
         let (_, row) = world.state.members_of(&name("cache"))[&1];
         let placed = next(&world, AT_ONCE).expect("it places its writer");
         let [(_, acts)] = &placed.acts[..] else { panic!("{placed:?}") };
@@ -137,7 +137,7 @@ fn the_fault_comes_at_the_end_of_the_warm_up() {
 }
 
 #[test]
-fn who_is_to_stand_still_is_not_killed() {
+fn a_freeze_does_not_kill_its_target() {
     let fault = next(&warm("freeze"), Millis::seconds(5)).expect("the warm-up is over");
     assert_eq!(fault.task.map(|task| task.what), Some(TaskKind::Freeze { for_ms: 10_000 }));
 }
@@ -146,7 +146,7 @@ fn who_is_to_stand_still_is_not_killed() {
 fn the_fault_is_done_when_its_agent_says_so_and_not_before() {
     let mut world = brought_to(DrillStep::WarmUp);
     world.now = world.now.after(Millis::seconds(5));
-    go_on(&mut world);
+    take_step(&mut world);
     let waits = next(&world, AT_ONCE).expect("it has not said so yet");
     assert_eq!((waits.step, waits.status.code()), (None, "drill-awaits-agents"));
     let done = world.now.after(Millis::seconds(1));

@@ -5,7 +5,7 @@ use muster_model::view::OperationState;
 
 use super::*;
 use crate::facts::drill::refusal;
-use crate::model::drill::{DrillSpec, Hand, Target};
+use crate::model::drill::{DrillSpec, Injector, Target};
 use crate::state::OperationKind;
 use crate::state::command::Verb;
 
@@ -17,7 +17,7 @@ fn drill(fault: &str) -> DrillSpec {
 }
 
 fn start(world: &mut World, fault: &str) -> u64 {
-    let by = if fault == "kill-host" { Hand::Outside } else { Hand::Agent };
+    let by = if fault == "kill-host" { Injector::Outside } else { Injector::Agent };
     let kind = OperationKind::Drill(Box::new(DrillSpec { by, ..drill(fault) }));
     world
         .must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None })
@@ -52,7 +52,7 @@ fn a_drill_places_its_writer_elsewhere_reports_and_removes_it() {
 }
 
 #[test]
-fn a_host_drill_waits_for_the_one_who_cuts_the_power() {
+fn a_host_drill_waits_for_the_external_power_cut() {
     let mut world = World::with_postgres();
     let id = start(&mut world, "kill-host");
     world.run_until("waits", |s| s.operations[&OperationId(id)].status.has(Signal::AwaitsFault));
@@ -116,7 +116,7 @@ fn moved_by(release: bool) -> serde_json::Value {
 }
 
 #[test]
-fn a_release_is_told_from_the_engines_own_timeout_by_what_the_agent_reported() {
+fn the_agents_report_distinguishes_a_lock_release_from_a_timeout() {
     assert_eq!(moved_by(true), "release");
     assert_eq!(moved_by(false), "the engine's own timeout");
 }
@@ -142,7 +142,7 @@ fn a_kind_without_a_writer_has_no_drills() {
 }
 
 #[test]
-fn an_agent_loses_its_host_when_every_service_on_it_can_bear_that() {
+fn an_agent_simulates_host_loss_if_every_service_tolerates_it() {
     let mut world = World::with_postgres();
     let spec = DrillSpec { hold: Span(Millis::seconds(30)), ..drill("kill-host") };
     assert_eq!(refusal(&world.state, &spec, world.now), None);

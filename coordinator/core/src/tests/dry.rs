@@ -45,7 +45,7 @@ fn a_changed_image_re_creates_members_and_another_field_does_not() {
 }
 
 #[test]
-fn what_a_command_changed_and_the_file_takes_back_is_said_in_words_of_the_file() {
+fn a_file_that_reverts_a_commands_change_gets_a_warning() {
     let mut world = World::with_postgres();
     let file = "muster: 1\nplatform: demo\nservices:\n  pg-main: { kind: postgres, members: 3 }\n";
     let written = json(r#"{"pg-main":{"kind":"postgres","members":3}}"#);
@@ -81,7 +81,7 @@ fn members_on_hosts_that_are_no_longer_allowed_are_named() {
 }
 
 #[test]
-fn a_member_with_the_only_copy_is_not_said_to_be_replaceable() {
+fn no_replacement_is_suggested_for_the_only_copy() {
     let mut world = World::new(2);
     let on = |host: &str| {
         json(&format!(
@@ -199,7 +199,7 @@ fn an_outage_refuses_no_file_that_demands_to_survive_a_host() {
 }
 
 #[test]
-fn lower_parameters_are_told_to_stop_writes() {
+fn lowering_parameters_warns_that_writes_stop() {
     let world = World::with_postgres();
     let parameters = |number: u32| {
         json(&format!(r#"{{"pg-main":{{"kind":"postgres","parameters":{{"max_connections":{number}}}}}}}"#))

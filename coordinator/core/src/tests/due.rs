@@ -75,7 +75,7 @@ fn is_interrupted(world: &World, now: Timestamp) -> bool {
 }
 
 #[test]
-fn work_begins_once_for_a_service_with_all_that_belongs_to_it_and_never_beside_an_operation() {
+fn one_procedure_starts_per_service_group_and_none_during_an_operation() {
     let mut world = database();
     grow(&mut world, true);
     assert_eq!(begins(&world, world.now), [name("pg-main-etcd")]);
@@ -84,7 +84,7 @@ fn work_begins_once_for_a_service_with_all_that_belongs_to_it_and_never_beside_a
 }
 
 #[test]
-fn work_that_ended_a_moment_ago_begins_again_only_after_a_pause() {
+fn a_finished_procedure_restarts_only_after_a_delay() {
     let mut world = database();
     let id = start(&mut world, "pg-main-etcd", work("defragment", true));
     let ended = world.now;
@@ -130,7 +130,7 @@ fn a_drill_is_interrupted_only_while_it_waits_for_its_service_to_recover() {
 
 /// A switchover whose target is lost must not block an urgent procedure once it has paused.
 #[test]
-fn a_role_that_moves_is_interrupted_only_once_an_operator_is_asked_about_it() {
+fn a_switchover_is_interrupted_only_once_it_has_paused() {
     let mut world = database();
     grow(&mut world, true);
     let id = start(&mut world, "pg-main", OperationKind::Restart { slot: None });
@@ -172,7 +172,7 @@ fn new_passwords_that_waited_for_a_member_in_vain_are_an_operators_matter() {
 }
 
 #[test]
-fn other_work_goes_on_waiting_by_itself_once_its_question_is_settled() {
+fn a_paused_procedure_resumes_waiting_once_its_cause_is_gone() {
     let mut world = World::new(0);
     world.apply_spec(&spec(postgres()));
     let id = start(&mut world, "pg-main", work("takeover", false));
@@ -214,7 +214,7 @@ fn observed(world: &mut World, slot: u32) -> &mut Observed {
 }
 
 #[test]
-fn an_operator_is_asked_until_there_is_something_else_to_do() {
+fn a_procedure_stays_paused_until_it_has_another_step() {
     let mut world = World::new(0);
     world.apply_spec(&spec(postgres()));
     let id = start(&mut world, "pg-main", work("takeover", false));
@@ -230,7 +230,7 @@ fn an_operator_is_asked_until_there_is_something_else_to_do() {
 
 /// The detail changes with each crash of a server, or as a state transfer progresses.
 #[test]
-fn a_question_stays_and_tells_how_the_same_thing_is_now() {
+fn a_paused_procedure_updates_its_detail() {
     let (mut world, id) = cold_start();
     let (first, _) = world.state.members_of(&name("shop"))[&1];
     let marked = (format!("mark {first}"), TaskOutcome::Done { answer: String::new() });
@@ -262,7 +262,7 @@ fn a_question_of_its_kind_takes_the_place_of_a_wait_in_vain_and_of_no_other_ques
 }
 
 #[test]
-fn an_operator_is_asked_for_as_long_as_members_do_not_stop() {
+fn a_procedure_stays_paused_while_members_do_not_stop() {
     let (mut world, id) = cold_start();
     for slot in 1..=3 {
         observed(&mut world, slot).ready = false;

@@ -31,7 +31,7 @@ fn a_member_for_which_its_own_host_is_the_only_one_stays() {
 }
 
 #[test]
-fn data_that_is_nowhere_else_stays_and_is_not_said_to_be_lost() {
+fn the_only_copy_stays_and_is_not_reported_as_lost() {
     let volumes = serde_json::json!([{ "name": "data", "path": "/data" }]);
     let web = serde_json::json!({ "kind": "app", "image": "demo/web:1", "volumes": volumes });
     let world = world_of(2, serde_json::json!({ "web": web }));

@@ -86,7 +86,7 @@ fn of_two_users_of_a_token_exactly_one_succeeds() {
 }
 
 #[test]
-fn the_time_of_the_state_never_goes_back() {
+fn state_time_is_monotonic() {
     let mut world = World::new(1);
     let at = world.state.at;
     world.now = Timestamp(5);
@@ -192,7 +192,7 @@ fn every_audited_action_is_chained_and_a_changed_line_is_found() {
 }
 
 #[test]
-fn a_secret_is_replaced_only_by_who_knows_its_version() {
+fn replacing_a_secret_requires_its_current_version() {
     let mut world = World::new(1);
     let put = |replaces| CommandKind::PutSecret {
         name: "a/b".to_owned(),

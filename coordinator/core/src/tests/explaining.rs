@@ -27,7 +27,7 @@ fn one_slot_is_explained_without_the_others() {
 
 /// Such a service would be shown as not bootstrapped forever.
 #[test]
-fn nothing_is_said_of_forming_where_each_member_serves_by_itself() {
+fn bootstrap_is_not_mentioned_for_independent_members() {
     let database = World::with_postgres();
     let app = super::next_steps::web(1);
     let tells = |world: &World, service: &str| {

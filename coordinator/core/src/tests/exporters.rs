@@ -56,7 +56,7 @@ fn they_follow_their_members() {
 }
 
 #[test]
-fn one_whose_host_is_lost_tells_of_it_from_elsewhere_and_returns() {
+fn an_exporter_moves_off_a_lost_host_and_returns() {
     let mut world = with_exporters();
     let leads = world.state.members[&world.leaders[&name("pg-main")]].host.clone();
     let mut others = hosts(&world.state, "pg-main");
@@ -84,7 +84,7 @@ fn another_network_of_readers_moves_them_there() {
 }
 
 #[test]
-fn an_image_that_does_not_work_holds_up_nobody() {
+fn a_broken_exporter_image_blocks_nothing() {
     let mut world = with_exporters();
     world.bad_image = "broken".to_owned();
     world.apply_spec(&watched(serde_json::json!({ "metrics_image": "muster/broken:1" })));

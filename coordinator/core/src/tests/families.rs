@@ -47,7 +47,7 @@ pub fn leaving(scheduling: Scheduling) -> World {
 }
 
 #[test]
-fn a_host_that_is_left_gives_away_one_member_of_a_family_at_a_time() {
+fn a_vacated_host_moves_one_member_per_service_group_at_a_time() {
     for (scheduling, which) in [(Scheduling::Draining, "drain"), (Scheduling::Maintenance, "maintenance")] {
         let mut world = leaving(scheduling);
         assert_eq!(begins(&world, which), ["one: replace"]);
@@ -58,7 +58,7 @@ fn a_host_that_is_left_gives_away_one_member_of_a_family_at_a_time() {
 }
 
 #[test]
-fn a_restart_that_an_engine_asks_for_begins_once_and_not_beside_an_operation() {
+fn a_pending_restart_starts_once_and_not_during_an_operation() {
     let mut world = world_of(2, serde_json::json!({ "pg-main": { "kind": "postgres", "mode": "single" } }));
     world.run_for(Millis::seconds(5));
     world.asks_for_restart = true;

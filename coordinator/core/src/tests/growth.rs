@@ -11,7 +11,7 @@ use super::{World, all_ready, name, spec};
 use crate::facts::growth::addressed_spec;
 use crate::facts::{kind_of, service_facts};
 use crate::kind::{ProcedureStep, growth};
-use crate::model::procedure::OPERATORS_WORD;
+use crate::model::procedure::OPERATOR_CONFIRMATION;
 use crate::query::dry_run;
 use crate::reconcile::{self, Reconciler, rollback_of, rollback_refusal};
 use crate::state::command::CommandKind;
@@ -139,7 +139,7 @@ fn tables_that_galera_does_not_replicate_safely_are_named_before_the_server_stop
         kind.proceed(
             &facts,
             &procedure,
-            &[done(OPERATORS_WORD, confirmed), done("check", tables.to_string())],
+            &[done(OPERATOR_CONFIRMATION, confirmed), done("check", tables.to_string())],
         )
     };
     let goes_on =

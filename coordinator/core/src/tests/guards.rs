@@ -23,7 +23,7 @@ fn steer(world: &mut World, operation: u64, verb: Verb) {
 }
 
 #[test]
-fn a_refused_stop_is_told_and_done_once_the_others_bear_it() {
+fn a_refused_stop_is_reported_and_completes_once_its_guard_holds() {
     let mut world = World::with_postgres();
     let since = world.restarts.len();
     world.refusing = true;
@@ -37,7 +37,7 @@ fn a_refused_stop_is_told_and_done_once_the_others_bear_it() {
 }
 
 #[test]
-fn one_that_has_not_served_for_long_is_started_anew_although_its_guard_does_not_hold() {
+fn a_member_long_out_of_service_restarts_despite_a_failing_guard() {
     let mut world = World::with_postgres();
     world.bad_image = "broken".to_owned();
     world.apply_spec(&image("broken"));
@@ -68,7 +68,7 @@ fn one_that_hangs_once_it_is_to_be_stopped_is_not_left_alone_for_ever() {
 }
 
 #[test]
-fn a_host_rests_only_when_its_guards_hold_or_an_outage_was_accepted() {
+fn maintenance_requires_passing_guards_or_an_accepted_outage() {
     let maintain = |world: &mut World, scheduling, outage| {
         world.must(CommandKind::SetScheduling { host: host_id(1), scheduling, outage });
     };
@@ -95,7 +95,7 @@ fn a_host_rests_only_when_its_guards_hold_or_an_outage_was_accepted() {
 }
 
 #[test]
-fn a_member_is_given_up_only_while_its_guard_holds() {
+fn a_member_is_retired_only_while_its_guard_holds() {
     let mut world = World::with_postgres();
     world.join(4);
     let old = world.state.members_of(&name("pg-main"))[&2].0;
@@ -113,7 +113,7 @@ fn a_member_is_given_up_only_while_its_guard_holds() {
 }
 
 #[test]
-fn a_replacement_goes_on_by_itself_once_the_guard_holds_and_asks_its_operator_only_once() {
+fn a_replacement_pauses_once_and_resumes_when_the_guard_holds() {
     let mut world = World::with_postgres();
     world.join(4);
     world.refusing = true;
@@ -133,7 +133,7 @@ fn a_replacement_goes_on_by_itself_once_the_guard_holds_and_asks_its_operator_on
 }
 
 #[test]
-fn whoever_was_refused_for_too_long_and_then_stopped_after_all_needs_no_operator() {
+fn a_paused_operation_resumes_when_its_refused_stop_completes() {
     let mut world = World::with_postgres();
     world.refusing = true;
     world.apply_spec(&image("15-next"));
@@ -145,7 +145,7 @@ fn whoever_was_refused_for_too_long_and_then_stopped_after_all_needs_no_operator
 }
 
 #[test]
-fn whoever_waited_for_too_long_until_another_member_was_stopped_needs_no_operator() {
+fn a_paused_operation_resumes_when_another_members_stop_completes() {
     let mut world = World::with_postgres();
     let since = world.restarts.len();
     let restart = |slot| OperationKind::Restart { slot: Some(slot) };
@@ -164,7 +164,7 @@ fn whoever_waited_for_too_long_until_another_member_was_stopped_needs_no_operato
 }
 
 #[test]
-fn a_refused_member_is_asked_about_again_after_longer_and_longer_pauses() {
+fn a_refused_member_is_checked_again_with_backoff() {
     let mut world = World::with_postgres();
     world.join(4);
     world.refusing = true;

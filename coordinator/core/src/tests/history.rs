@@ -6,7 +6,7 @@ use super::*;
 use crate::state::EVENTS_KEPT;
 
 /// Applies a command, and returns the events that it adds.
-fn told(world: &mut World, what: CommandKind) -> Vec<String> {
+fn events_of(world: &mut World, what: CommandKind) -> Vec<String> {
     let before = world.state.events.len();
     world.must(what);
     world.state.events.iter().skip(before).map(|event| event.text.clone()).collect()
@@ -25,18 +25,18 @@ fn once_it_is_full_its_oldest_line_goes_for_each_new_one() {
 }
 
 #[test]
-fn an_agent_that_started_is_told_from_one_that_beats_again() {
+fn an_agent_restart_is_distinguished_from_resumed_heartbeats() {
     let mut world = World::new(1);
     for (boot, text) in [("boot-1", "up: heartbeat resumed"), ("boot-2", "up: agent started")] {
         world.down(1);
         let boot = Some(BootId(boot.to_owned()));
         let up = CommandKind::HostLiveness { host: host_id(1), liveness: Liveness::Up, boot };
-        assert_eq!(told(&mut world, up), [text]);
+        assert_eq!(events_of(&mut world, up), [text]);
     }
 }
 
 #[test]
-fn each_change_of_an_engine_and_each_new_complaint_of_a_host_is_told_once() {
+fn each_docker_change_and_host_condition_is_recorded_once() {
     let mut world = World::new(1);
     let complaint = |code: &str| Condition { code: code.to_owned(), text: "look there".to_owned() };
     let (full, slow) = (complaint("disk-full"), complaint("disk-slow"));
@@ -55,12 +55,12 @@ fn each_change_of_an_engine_and_each_new_complaint_of_a_host_is_told_once() {
             engine: (answers, world.now),
             conditions,
         };
-        assert_eq!(told(&mut world, facts), lines);
+        assert_eq!(events_of(&mut world, facts), lines);
     }
 }
 
 #[test]
-fn each_change_of_a_member_that_matters_is_told_once() {
+fn each_significant_member_change_is_recorded_once() {
     let mut world = World::with_postgres();
     let (member, row) = world.state.members_of(&name("pg-main"))[&1];
     let host = row.host.clone();
@@ -98,6 +98,6 @@ fn each_change_of_a_member_that_matters_is_told_once() {
             gone: Vec::new(),
             answers: Vec::new(),
         });
-        assert_eq!(told(&mut world, report), lines, "{case}");
+        assert_eq!(events_of(&mut world, report), lines, "{case}");
     }
 }

@@ -25,7 +25,7 @@ fn there_can_be_256_hosts_each_with_an_address_in_the_mesh() {
 }
 
 #[test]
-fn what_is_known_of_an_agent_changes_nothing_when_it_is_said_again() {
+fn repeated_agent_facts_change_nothing() {
     let mut world = World::with_postgres();
     let mut twice = |say: fn(&mut World)| {
         say(&mut world);
@@ -38,7 +38,7 @@ fn what_is_known_of_an_agent_changes_nothing_when_it_is_said_again() {
 }
 
 #[test]
-fn what_agents_were_told_before_a_rest_counts_no_more_on_that_host_and_still_does_on_others() {
+fn maintenance_invalidates_earlier_orders_only_on_its_host() {
     let mut world = World::with_postgres();
     let (host, scheduling) = (host_id(1), Scheduling::Maintenance);
     world.must(CommandKind::SetScheduling { host: host.clone(), scheduling, outage: false });

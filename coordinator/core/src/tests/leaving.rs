@@ -5,7 +5,7 @@ use crate::state::command::Act;
 use crate::state::{Member, OperationKind, Phase};
 
 /// The `replace_after` of `web`.
-const PATIENCE: Millis = Millis::seconds(60);
+const REPLACE_AFTER: Millis = Millis::seconds(60);
 
 /// A service of three members, each on a host of its own, and a fourth host.
 fn web() -> World {
@@ -83,23 +83,23 @@ fn a_removal_waits_for_a_lost_host_only_until_that_is_removed() {
 }
 
 #[test]
-fn a_member_is_given_up_as_soon_as_its_host_was_down_for_as_long_as_the_spec_says() {
+fn a_lost_member_is_retired_after_replace_after() {
     let mut world = web();
     let lost = lose(&mut world, 1);
     let since = world.now;
-    world.now = since.after(Millis(PATIENCE.0 - 1));
+    world.now = since.after(Millis(REPLACE_AFTER.0 - 1));
     assert_eq!(retired(&world), BTreeSet::new());
-    world.now = since.after(PATIENCE);
+    world.now = since.after(REPLACE_AFTER);
     assert_eq!(retired(&world), BTreeSet::from([lost]));
 }
 
 #[test]
-fn while_too_many_hosts_are_down_nobody_is_replaced_beside_an_operation_that_waits_either() {
+fn the_mass_failure_hold_also_applies_during_a_paused_operation() {
     let mut world = web();
     pause(&mut world, OperationKind::Restart { slot: None });
     let lost = lose(&mut world, 1);
     lose(&mut world, 2);
-    world.now = world.now.after(PATIENCE);
+    world.now = world.now.after(REPLACE_AFTER);
     assert_eq!(retired(&world), BTreeSet::new());
     world.must(CommandKind::ReleaseBrake);
     assert_eq!(retired(&world), BTreeSet::from([lost]));
@@ -110,7 +110,7 @@ fn beside_an_update_that_waits_for_an_operator_a_lost_member_is_replaced_even_if
     let mut world = web();
     pause(&mut world, OperationKind::Update);
     let lost = lose(&mut world, 1);
-    world.now = world.now.after(PATIENCE);
+    world.now = world.now.after(REPLACE_AFTER);
     assert_eq!(retired(&world), BTreeSet::from([lost]));
     let (other, _) = world.state.members_of(&name("web"))[&2];
     seen(&mut world, other).ready = false;
@@ -118,7 +118,7 @@ fn beside_an_update_that_waits_for_an_operator_a_lost_member_is_replaced_even_if
 }
 
 #[test]
-fn of_two_lost_members_with_room_for_one_of_them_the_other_one_stays() {
+fn only_one_of_two_lost_members_is_retired_if_only_one_fits() {
     let mut world = World::new(2);
     let app = |memory: &str, hosts: &[&str]| {
         serde_json::json!({ "kind": "app", "image": "demo/web:1", "resources": { "memory": memory },
@@ -134,7 +134,7 @@ fn of_two_lost_members_with_room_for_one_of_them_the_other_one_stays() {
 }
 
 #[test]
-fn whoever_is_replaced_stays_until_the_new_member_has_caught_up() {
+fn an_outgoing_member_stays_until_its_replacement_has_caught_up() {
     let mut world = web();
     let (new, row) = world.state.members_of(&name("web"))[&1];
     let (old, row) = (world.state.next_member, Member { phase: Phase::Outgoing, ..row.clone() });
@@ -154,7 +154,7 @@ fn shrinking() -> World {
 }
 
 /// The target slot of the switchover that would start now.
-fn heir(world: &World) -> Option<u32> {
+fn switchover_target(world: &World) -> Option<u32> {
     reconcile::run(&world.state, world.now).into_iter().find_map(|command| match command.what {
         CommandKind::StartOperation { kind: OperationKind::Switchover { to }, .. } => to,
         _ => None,
@@ -162,14 +162,14 @@ fn heir(world: &World) -> Option<u32> {
 }
 
 #[test]
-fn of_several_leaders_one_that_is_to_go_gives_its_role_to_its_own_replica_or_to_nobody() {
+fn a_surplus_shard_primary_switches_over_only_to_its_own_replica() {
     let mut world = shrinking();
-    assert!(matches!(heir(&world), Some(31 | 32)), "{:?}", heir(&world));
+    assert!(matches!(switchover_target(&world), Some(31 | 32)), "{:?}", switchover_target(&world));
     for slot in [31, 32] {
         let (replica, _) = world.state.members_of(&name("cache"))[&slot];
         seen(&mut world, replica).caught_up = false;
     }
-    assert_eq!(heir(&world), None, "a replica of another shard would take nothing over");
+    assert_eq!(switchover_target(&world), None, "a replica of another shard would take nothing over");
 }
 
 #[test]
@@ -177,5 +177,5 @@ fn a_leader_that_is_to_go_keeps_its_role_while_an_operation_holds_the_service() 
     let mut world = shrinking();
     let kind = OperationKind::Restart { slot: None };
     world.must(CommandKind::StartOperation { service: name("cache"), kind, seen: None });
-    assert_eq!(heir(&world), None);
+    assert_eq!(switchover_target(&world), None);
 }

@@ -141,7 +141,7 @@ fn older_agents_are_no_witnesses_and_older_coordinators_are_told_of_no_silence()
 }
 
 #[test]
-fn a_new_boot_of_a_host_that_is_up_is_told() {
+fn a_new_boot_of_a_live_host_is_recorded() {
     let mut world = World::new(1);
     let mut tracker = Tracker::new(world.now);
     tracker.beat(&host_id(1), &BootId("boot-2".to_owned()), world.now);
@@ -153,7 +153,7 @@ fn a_new_boot_of_a_host_that_is_up_is_told() {
 }
 
 #[test]
-fn a_host_is_down_for_as_long_as_a_coordinator_saw_it_whoever_led_meanwhile() {
+fn outage_duration_is_measured_across_leader_changes() {
     let mut world = World::new(2);
     world.down(1);
     let since = world.state.hosts[&host_id(1)].since;

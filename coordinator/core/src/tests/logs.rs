@@ -34,27 +34,27 @@ fn running(settings: &str) -> World {
     world
 }
 
-fn told(world: &World, host: usize) -> Option<LogsPlan> {
+fn logs_plan(world: &World, host: usize) -> Option<LogsPlan> {
     published(&world.state, &host_id(host)).unwrap().telemetry.logs
 }
 
 #[test]
 fn agents_are_told_of_every_replica_also_while_it_is_stopped() {
     let mut world = running("kind: victoria-logs, replicas: 2, retention: 2d");
-    let plan = told(&world, 1).unwrap();
+    let plan = logs_plan(&world, 1).unwrap();
     assert_eq!(plan.stores.iter().map(|store| store.address.port()).collect::<Vec<_>>(), [9428, 9428]);
     assert_eq!((plan.api.as_str(), plan.retention_seconds), (LogsPlan::VICTORIA_LOGS, 172_800));
-    assert_eq!((told(&world, 2).as_ref(), told(&world, 3)), (Some(&plan), None));
+    assert_eq!((logs_plan(&world, 2).as_ref(), logs_plan(&world, 3)), (Some(&plan), None));
     let stop = world.request("logs", OperationKind::Stop);
     assert_eq!(world.await_end(stop.0), OperationState::Done);
     world.run_for(Millis::seconds(1));
-    assert_eq!(told(&world, 1), Some(plan));
+    assert_eq!(logs_plan(&world, 1), Some(plan));
 }
 
 #[test]
 fn loki_is_configured_for_what_the_agents_are_told() {
     let world = running("kind: loki, retention: 30d");
-    let plan = told(&world, 1).unwrap();
+    let plan = logs_plan(&world, 1).unwrap();
     assert_eq!((plan.api.as_str(), plan.push_path.as_str()), (LogsPlan::LOKI, "/loki/api/v1/push"));
     let (_, member) = world.state.members.of(&name("logs")).next().unwrap();
     let files = &member.rendering.as_ref().unwrap().rendered.files;

@@ -121,7 +121,7 @@ fn without_another_host_nothing_is_retired() {
 }
 
 #[test]
-fn the_brake_holds_when_too_many_hosts_go_down_together_until_they_return_or_an_operator_says_so() {
+fn the_mass_failure_hold_lasts_until_hosts_return_or_it_is_released() {
     let mut world = World::new(5);
     world.apply_spec(&app(5));
     world.run_until("ready", |s| s.members.len() == 5 && all_ready(s));
@@ -141,7 +141,7 @@ fn the_brake_holds_when_too_many_hosts_go_down_together_until_they_return_or_an_
 }
 
 #[test]
-fn hosts_that_go_down_far_apart_do_not_pull_the_brake() {
+fn separate_host_failures_do_not_trigger_the_mass_failure_hold() {
     let mut world = World::new(5);
     world.down(1);
     world.now = world.now.after(Millis::seconds(120));

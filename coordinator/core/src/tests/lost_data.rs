@@ -91,7 +91,7 @@ fn a_member_that_runs_on_until_a_new_one_serves_is_stopped_and_started_like_othe
 }
 
 #[test]
-fn what_was_nowhere_else_begins_anew_on_an_operators_word_only() {
+fn a_lost_only_copy_is_replaced_only_after_confirmation() {
     let mut world = World::new(2);
     world.apply_spec(&spec(serde_json::json!({
         "web": { "kind": "app", "image": "demo/web:1", "volumes": [{ "name": "data", "path": "/data" }] },

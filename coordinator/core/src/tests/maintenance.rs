@@ -78,7 +78,7 @@ fn what_the_platform_moved_is_no_choice_of_the_operator() {
 
 /// A draining host must not hand the role back to the host that is entering maintenance.
 #[test]
-fn a_leading_role_does_not_go_to_and_fro_between_hosts_that_are_both_left() {
+fn the_primary_role_does_not_bounce_between_vacated_hosts() {
     let service = name("pg-main");
     for all_others in [false, true] {
         let mut world = World::with_postgres();
@@ -208,7 +208,7 @@ fn it_waits_while_a_kind_lets_none_of_its_members_be_stopped() {
 }
 
 #[test]
-fn a_leader_that_its_engine_replaces_by_itself_is_not_waited_for() {
+fn a_leader_that_its_engine_reelects_does_not_block_maintenance() {
     let mut world = World::with_postgres();
     let number = number_of(&world, "pg-main-etcd", 1);
     let etcd = world.state.members_of(&name("pg-main-etcd"))[&1].0;
@@ -234,7 +234,7 @@ fn a_leader_that_its_engine_replaces_by_itself_is_not_waited_for() {
 }
 
 #[test]
-fn a_rest_that_was_decided_on_an_older_state_is_refused() {
+fn a_stale_maintenance_stop_is_rejected() {
     let mut world = World::with_postgres();
     let service = name("pg-main");
     let seen = world.state.fence(&service);

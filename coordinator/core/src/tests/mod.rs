@@ -34,7 +34,6 @@ mod explaining;
 mod exporters;
 mod families;
 mod fences;
-mod going_back;
 mod growth;
 mod guards;
 mod health;
@@ -58,7 +57,6 @@ mod lost_data;
 mod lost_during_operations;
 mod maintenance;
 mod major_upgrades;
-mod mended;
 mod monitoring;
 mod next_steps;
 mod notifications;
@@ -82,6 +80,7 @@ mod replace;
 mod replace_steps;
 mod restores;
 mod resumed;
+mod rollbacks;
 mod rotation;
 mod routes;
 mod runs;
@@ -104,6 +103,7 @@ mod stopped;
 mod stops;
 mod surge;
 mod trace_stores;
+mod unblocking;
 mod updates;
 mod volume_edits;
 mod what_if;
@@ -113,7 +113,7 @@ use std::sync::Arc;
 
 use muster_model::ids::{BootId, Generation, HostId, LogIndex, MemberId, Name, OperationId, Revision};
 use muster_model::observed::{HostFacts, TaskAnswer, TaskOutcome};
-use muster_model::plan::{Act, HostPlan, Run, S3What, TaskKind};
+use muster_model::plan::{Act, HostPlan, Run, S3Operation, TaskKind};
 use muster_model::reason::{MemberFlag, Reason, Signal};
 use muster_model::spec::PlatformSpec;
 use muster_model::time::{Millis, Timestamp};
@@ -427,7 +427,7 @@ impl World {
             ) => TaskOutcome::Done { answer: String::new() },
             (TaskKind::Act { act: Act::S3(ask) }, _) => {
                 let answer = match ask.what {
-                    S3What::Heal { token: None, .. } => r#"{"token":"t"}"#,
+                    S3Operation::Heal { token: None, .. } => r#"{"token":"t"}"#,
                     _ => r#"{"state":"finished","healed":0,"failed":0,"first":""}"#,
                 };
                 TaskOutcome::Done { answer: answer.to_owned() }

@@ -90,7 +90,7 @@ fn an_update_does_not_end_before_members_were_compared_with_the_newest_spec() {
 }
 
 #[test]
-fn whoever_is_to_go_already_is_taken_before_one_that_serves() {
+fn a_member_with_a_pending_stop_goes_before_a_serving_one() {
     let mut world = web(3);
     start(&mut world, "web", OperationKind::Update);
     renew(&mut world, "web/1");
@@ -99,7 +99,7 @@ fn whoever_is_to_go_already_is_taken_before_one_that_serves() {
 }
 
 #[test]
-fn one_that_was_not_seen_yet_waits_for_whoever_is_to_go_already() {
+fn an_unobserved_member_waits_for_a_pending_stop() {
     let mut world = web(3);
     start(&mut world, "web", OperationKind::Update);
     renew(&mut world, "web/1");
@@ -109,7 +109,7 @@ fn one_that_was_not_seen_yet_waits_for_whoever_is_to_go_already() {
 }
 
 #[test]
-fn whoever_is_to_go_already_gets_another_order_only_with_a_newer_revision() {
+fn a_pending_stop_is_reissued_only_for_a_newer_revision() {
     let mut world = web(3);
     start(&mut world, "web", OperationKind::Update);
     refuse(&mut world, "web/2");
@@ -148,7 +148,7 @@ fn a_leader_that_is_to_go_already_gives_its_role_away_first() {
 }
 
 #[test]
-fn a_role_that_did_not_move_is_asked_for_again_after_a_pause() {
+fn a_failed_switchover_is_retried_after_a_delay() {
     let mut world = World::with_postgres();
     let id = start(&mut world, "pg-main", OperationKind::Update);
     refuse(&mut world, "pg-main/1");
@@ -171,7 +171,7 @@ fn a_member_that_serves_again_must_stay_so_for_a_while() {
 }
 
 #[test]
-fn whoever_is_waited_for_is_told_with_what_it_lacks() {
+fn the_status_names_the_awaited_member_and_the_reason() {
     let mut world = web(1);
     settles(&mut world, RESTART, 1);
     for (running, ready, lacks) in
@@ -237,7 +237,7 @@ fn a_refused_stop_is_left_for_another_member_only_if_that_one_does_not_serve() {
 }
 
 #[test]
-fn a_restart_whose_stop_is_refused_is_left_for_nobody() {
+fn a_restart_does_not_skip_a_member_whose_stop_is_refused() {
     let mut world = web(3);
     settles(&mut world, RESTART, 2);
     refuse(&mut world, "web/2");
@@ -248,7 +248,7 @@ fn a_restart_whose_stop_is_refused_is_left_for_nobody() {
 }
 
 #[test]
-fn a_removal_tells_once_who_is_left() {
+fn a_removal_reports_the_remaining_members_once() {
     let mut world = web(1);
     world.must(CommandKind::RemoveService { service: name("web"), destroy: false });
     let left = next(&world).expect("it has something to tell");
@@ -270,7 +270,7 @@ fn of_two_that_are_to_go_already_neither_gets_another_order() {
 
 /// The first server has a new image, and waits for peers with the same one. Two of five hosts are down.
 #[test]
-fn who_is_stopped_on_purpose_still_waits_for_an_order_that_stands_for_another() {
+fn an_intended_outage_still_waits_for_another_members_pending_stop() {
     let mut world =
         super::families::world_of(5, serde_json::json!({ "files": { "kind": "s3", "hosts": 5 } }));
     world.run_for(Millis::seconds(120));

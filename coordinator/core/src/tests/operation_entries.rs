@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::model::drill::DrillStep;
-use crate::model::procedure::{OPERATORS_WORD, Procedure};
+use crate::model::procedure::{OPERATOR_CONFIRMATION, Procedure};
 use crate::reconcile::Turn;
 use crate::state::command::{Act, Advance, TaskDraft, Verb};
 use crate::state::{OPERATIONS_KEPT, OperationKind, Outcome};
@@ -73,7 +73,7 @@ fn a_step_is_refused_once_its_operation_has_moved_on_or_ended() {
 }
 
 #[test]
-fn the_epoch_grows_by_one_with_each_step_each_word_of_an_operator_and_the_end() {
+fn each_step_operator_command_and_end_increments_the_epoch() {
     let mut world = two_services();
     let id = start(&mut world, "one", RESTART);
     let epoch = |world: &World| world.state.operations[&id].epoch;
@@ -87,7 +87,7 @@ fn the_epoch_grows_by_one_with_each_step_each_word_of_an_operator_and_the_end() 
 }
 
 #[test]
-fn a_step_that_goes_on_does_not_begin_anew() {
+fn a_continuing_step_is_not_restarted() {
     let mut world = two_services();
     let id = start(&mut world, "one", RESTART);
     let began = world.now;
@@ -147,7 +147,7 @@ fn a_host_answers_only_tasks_of_its_own_members() {
 }
 
 #[test]
-fn of_a_procedure_that_goes_on_the_newest_eight_words_of_operators_are_kept() {
+fn a_running_procedure_keeps_its_last_eight_confirmations() {
     let mut world = two_services();
     let procedure =
         Procedure { name: "heal".to_owned(), why: String::new(), can_wait: true, arguments: BTreeMap::new() };
@@ -162,7 +162,7 @@ fn of_a_procedure_that_goes_on_the_newest_eight_words_of_operators_are_kept() {
     }
     let word = |at: u32| {
         let answer = test_reason(&format!("question {at}")).identity();
-        (OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer })
+        (OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer })
     };
     let kept = world.state.operations[&id].procedure.clone().unwrap_or_default();
     assert_eq!(kept.answers, (5..=12).map(word).collect::<Vec<_>>());
@@ -261,7 +261,7 @@ fn the_oldest_operations_are_forgotten_but_never_one_that_runs() {
 }
 
 #[test]
-fn what_belongs_to_a_service_goes_back_only_after_that_service() {
+fn a_child_rolls_back_only_after_its_owner() {
     let mut world = World::with_postgres();
     let back = || CommandKind::StartOperation {
         service: name("pg-main-etcd"),

@@ -36,7 +36,7 @@ fn an_update_takes_replicas_first_and_the_leader_last_after_a_switchover() {
 }
 
 #[test]
-fn a_member_that_got_the_leading_role_meanwhile_gives_it_away_before_it_is_stopped() {
+fn a_member_promoted_meanwhile_switches_over_before_it_stops() {
     let mut world = World::with_postgres();
     (world.usurper, world.guards_lead) = (true, true);
     let since = world.restarts.len();
@@ -98,7 +98,7 @@ fn after_two_images_that_do_not_work_back_means_the_one_that_did() {
 }
 
 #[test]
-fn a_failed_update_goes_back_by_itself_when_the_spec_says_so() {
+fn a_failed_update_rolls_back_automatically_if_configured() {
     let mut world = World::with_postgres();
     world.bad_image = "broken".to_owned();
     world.apply_spec(&spec(serde_json::json!({ "pg-main": {
@@ -112,7 +112,7 @@ fn a_failed_update_goes_back_by_itself_when_the_spec_says_so() {
 }
 
 #[test]
-fn a_cancelled_update_does_not_begin_again_until_it_is_asked_for() {
+fn a_cancelled_update_restarts_only_on_request() {
     let mut world = World::with_postgres();
     world.bad_image = "broken".to_owned();
     world.apply_spec(&image("broken"));
@@ -176,7 +176,7 @@ fn a_restart_takes_every_member_once_the_leader_last() {
 }
 
 #[test]
-fn a_restart_that_is_told_to_go_on_does_not_end_before_its_member_is_back() {
+fn a_resumed_restart_ends_only_when_its_member_is_back() {
     let mut world = World::with_postgres();
     // The member's agent ignores its plan.
     world.silent.insert(world.state.members_of(&name("pg-main"))[&2].1.host.clone());
@@ -249,7 +249,7 @@ fn a_change_that_only_reloads_files_reaches_all_members_without_an_operation() {
 }
 
 #[test]
-fn a_restart_that_the_engine_asks_for_is_done_once_for_each_revision() {
+fn a_pending_restart_runs_once_per_revision() {
     let mut world = World::with_postgres();
     world.asks_for_restart = true;
     world.run_for(Millis::seconds(120));
@@ -278,7 +278,7 @@ fn an_update_to_another_major_version_stops_after_the_first_member() {
 }
 
 #[test]
-fn only_an_update_that_went_back_by_itself_is_said_to_have_done_so() {
+fn only_an_automatic_rollback_is_reported_as_one() {
     let mut world = World::with_postgres();
     world.bad_image = "broken".to_owned();
     world.apply_spec(&spec(serde_json::json!({ "pg-main": {
@@ -327,7 +327,7 @@ fn what_does_not_fit_is_known_before_it_ends_any_housekeeping() {
 }
 
 #[test]
-fn secrets_go_with_the_data_that_was_destroyed_unless_somebody_needs_them() {
+fn secrets_are_destroyed_with_the_data_unless_still_needed() {
     let user = |service: &str| serde_json::json!({ "kind": "app", "image": "demo/web:1", "networks": ["dbnet"], "uses": [{ "service": service }] });
     for (destroy, used) in [(true, false), (true, true), (false, false)] {
         let mut world = World::with_postgres();

@@ -53,7 +53,7 @@ fn no_host_gets_two_masters_or_a_shard_twice_and_none_is_crowded() {
 }
 
 #[test]
-fn what_has_no_placement_is_said() {
+fn an_impossible_placement_is_reported() {
     let found = placed(2, 3, 1);
     assert!(found.values().map(Vec::len).sum::<usize>() < 6, "three masters on two hosts: {found:?}");
 }
@@ -115,7 +115,7 @@ fn all_on_the_other_host(code: &str, text: &str) {
 
 /// The old member's resources are free by the time its replacement is placed.
 #[test]
-fn whoever_is_replaced_takes_no_room_from_the_new_one_unless_it_runs_on() {
+fn a_replaced_member_uses_capacity_only_if_it_keeps_running() {
     let mut world = World::new(1);
     let large = serde_json::json!({ "kind": "app", "image": "a:1", "resources": { "memory": "5GiB" } });
     let port = serde_json::json!({ "port": 80, "audience": "public", "publish": "0.0.0.0:80" });

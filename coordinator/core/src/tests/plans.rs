@@ -43,7 +43,7 @@ fn a_plan_that_is_not_published_is_not_sent() {
 }
 
 #[test]
-fn etcd_answers_only_its_family_and_the_agents_of_its_hosts() {
+fn etcd_is_reachable_only_by_its_service_group_and_their_agents() {
     let world = World::with_postgres();
     let etcd = world.state.members_of(&name("pg-main-etcd"));
     let (_, member) = &etcd[&1];
@@ -85,7 +85,7 @@ fn one_host_has_no_mesh_and_three_have_all_peers() {
 }
 
 #[test]
-fn a_host_is_told_the_names_of_the_secrets_of_its_own_members_only() {
+fn a_host_plan_names_only_its_own_members_secrets() {
     let world = World::with_postgres();
     let names = plan::secret_names(&plans(&world)[0]);
     assert!(names.iter().any(|secret| secret.starts_with("pg-main/")), "{names:?}");

@@ -167,7 +167,7 @@ fn an_answer_comes_back_under_its_label_and_one_that_never_comes_is_not_known() 
 }
 
 #[test]
-fn it_asks_an_operator_and_judges_afresh_when_told_to_go_on() {
+fn a_paused_procedure_is_reevaluated_when_resumed() {
     let (mut world, id) = with_procedure();
     assert!(play(&mut world, id, question()));
     let needs = operation(&world.state, id).needs_operator.clone().unwrap();
@@ -182,7 +182,11 @@ fn it_asks_an_operator_and_judges_afresh_when_told_to_go_on() {
     let kept = operation(&world.state, id).procedure.clone().unwrap_or_default();
     assert_eq!(kept.asked, None);
     let labels: Vec<&str> = kept.answers.iter().map(|(label, _)| label.as_str()).collect();
-    assert_eq!(labels, [crate::model::procedure::OPERATORS_WORD], "nothing is left but the operator's word");
+    assert_eq!(
+        labels,
+        [crate::model::procedure::OPERATOR_CONFIRMATION],
+        "nothing is left but the operator's word"
+    );
     let is_word = |reason: &str, confirms: bool| {
         let (reason, remedy) = (test_reason(reason), "look".to_owned());
         ProcedureStep::NeedsOperator { reason, remedy, confirms }.is_answered(&kept.answers)
@@ -193,7 +197,7 @@ fn it_asks_an_operator_and_judges_afresh_when_told_to_go_on() {
 }
 
 #[test]
-fn the_answers_that_a_question_rests_on_are_kept_with_it() {
+fn a_pause_keeps_the_task_results_that_it_depends_on() {
     let (mut world, id) = with_procedure();
     let answer = ("read 2".to_owned(), TaskOutcome::Done { answer: "7".to_owned() });
     let progress = ProcedureProgress { asked: None, answers: vec![answer.clone()] };
@@ -234,7 +238,7 @@ fn an_answered_task_is_kept_with_its_outcome() {
 }
 
 #[test]
-fn work_that_can_wait_gives_way_to_an_operator_and_to_nobody_else() {
+fn a_deferrable_procedure_yields_only_to_an_operator() {
     let (mut world, id) = with_procedure();
     let restart = CommandKind::StartOperation {
         service: name("cache"),
@@ -264,7 +268,7 @@ fn members_that_run_already_are_not_started_again() {
 }
 
 #[test]
-fn members_that_are_given_up_free_their_slots_although_their_stop_is_not_confirmed() {
+fn abandoned_members_free_their_slots_without_a_confirmed_stop() {
     let (mut world, id) = with_procedure();
     let members = world.state.members.keys().copied().collect();
     assert!(play(&mut world, id, ProcedureStep::GiveUp(members)));
@@ -309,7 +313,7 @@ fn members_that_are_to_stop_have_more_time_than_the_answer_before() {
 }
 
 #[test]
-fn a_look_is_a_line_in_the_log_and_the_same_one_again_is_none() {
+fn a_repeated_task_is_logged_once() {
     let (world, id) = with_procedure();
     let turn = Turn { state: &world.state, id, operation: operation(&world.state, id), now: world.now };
     let note = |answers| {
@@ -357,7 +361,7 @@ fn an_operation_that_waited_for_an_operator_does_so_again_after_what_was_done_in
 }
 
 #[test]
-fn a_drill_goes_on_without_what_took_too_long_in_its_middle() {
+fn a_drill_continues_after_a_nested_procedure_times_out() {
     let (mut world, id) = with_procedure();
     assert!(play(&mut world, id, wait()));
     let file = serde_json::json!({ "drill": 1, "name": "test", "service": "cache", "fault": "freeze" });

@@ -26,7 +26,7 @@ fn kept(state: &State) -> StateCopy {
 }
 
 /// Starts a new control plane from the rebuilt state. No host has rejoined yet.
-fn begin_anew(world: &mut World, rebuilt: State, lost: &BTreeSet<HostId>) {
+fn start_control_plane(world: &mut World, rebuilt: State, lost: &BTreeSet<HostId>) {
     world.state = rebuilt;
     for host in world.state.hosts.values_mut() {
         host.since = world.now;
@@ -53,7 +53,7 @@ fn the_same_members_run_on_under_the_same_plans_and_can_be_changed_again() {
     let started = world.restarts.len();
     let rebuilt = kept(&world.state).rebuild(&old);
     assert_eq!(rebuilt.notes, Vec::<String>::new());
-    begin_anew(&mut world, rebuilt.state, &BTreeSet::new());
+    start_control_plane(&mut world, rebuilt.state, &BTreeSet::new());
     // Hosts that have not rejoined may still run their members, so none is replaced even after `replace_after`.
     world.run_for(Millis::seconds(1_800));
     assert_eq!(world.state.members.keys().collect::<Vec<_>>(), before.members.keys().collect::<Vec<_>>());
@@ -90,7 +90,7 @@ fn a_host_that_has_not_joined_again_is_not_taken_for_lost_although_another_is_fr
     let mut world = World::with_postgres();
     let (old, before) = (plans(&world.state), world.state.clone());
     let rebuilt = kept(&world.state).rebuild(&old);
-    begin_anew(&mut world, rebuilt.state, &BTreeSet::new());
+    start_control_plane(&mut world, rebuilt.state, &BTreeSet::new());
     join_again(&mut world, 1);
     join_again(&mut world, 2);
     world.join(4);
@@ -100,7 +100,7 @@ fn a_host_that_has_not_joined_again_is_not_taken_for_lost_although_another_is_fr
 }
 
 #[test]
-fn what_passes_makes_no_new_keepsake() {
+fn transient_changes_do_not_alter_the_recovery_copy() {
     let mut world = World::with_postgres();
     let before = kept(&world.state);
     world.must(CommandKind::Audit { action: "somebody looked".to_owned() });
@@ -163,7 +163,7 @@ fn plans_and_what_was_kept_may_be_of_different_ages() {
     let rebuilt = older.rebuild(&without);
     assert!(rebuilt.state.members[&first].rendering.is_none() && !rebuilt.state.members[&first].started);
     world.leaders.clear();
-    begin_anew(&mut world, rebuilt.state, &BTreeSet::from([gone.clone()]));
+    start_control_plane(&mut world, rebuilt.state, &BTreeSet::from([gone.clone()]));
     for number in (1..=3).filter(|number| host_id(*number) != gone) {
         join_again(&mut world, number);
     }
@@ -176,7 +176,7 @@ fn plans_and_what_was_kept_may_be_of_different_ages() {
 }
 
 #[test]
-fn a_damaged_keepsake_is_refused_in_words() {
+fn a_damaged_recovery_copy_is_rejected_with_a_message() {
     let whole = StateCopy::of(&World::with_postgres().state).unwrap().encode();
     for bytes in [&b""[..], b"{", b"not packed", &whole[..whole.len() / 2]] {
         let error = StateCopy::decode(bytes).unwrap_err();

@@ -240,7 +240,7 @@ fn hosts_have_addresses_in_the_mesh_before_there_are_members() {
 }
 
 #[test]
-fn what_no_host_has_room_for_is_refused_at_what_asks_too_much() {
+fn a_service_that_fits_no_host_is_refused_at_the_responsible_setting() {
     check(
         &platform(2),
         vec![
@@ -316,7 +316,7 @@ fn what_no_host_has_room_for_is_refused_at_what_asks_too_much() {
 }
 
 #[test]
-fn what_members_have_no_room_for_where_they_stay_is_refused_at_what_asks_too_much() {
+fn a_member_that_outgrows_its_host_is_refused_at_the_responsible_setting() {
     let world = with_members();
     let database = |memory: &str| {
         let resources = format!("\n    kind: postgres\n    resources:\n      memory: {memory} # <-");
@@ -341,7 +341,7 @@ fn what_members_have_no_room_for_where_they_stay_is_refused_at_what_asks_too_muc
 }
 
 #[test]
-fn zones_that_are_too_few_are_refused_at_what_asks_for_them() {
+fn too_few_zones_are_refused_at_the_setting_that_requires_them() {
     let mut world = platform(3);
     for number in 1..=3 {
         world.state.hosts.get_mut(&host_id(number)).unwrap().zone = "one".to_owned();
@@ -370,7 +370,7 @@ fn a_full_network_is_refused_where_it_is_chosen() {
 }
 
 #[test]
-fn a_name_that_no_host_has_is_a_warning_while_there_is_room() {
+fn an_unknown_host_is_only_a_warning_if_other_hosts_fit() {
     let world = platform(3);
     let yaml = head("  x:\n    kind: redis\n    mode: single\n    place: {hosts: [vps-1, vps-11]}\n");
     let view = plan(&world.state, world.now, &yaml);
@@ -397,7 +397,7 @@ fn the_parts_of_services_count_among_the_services_that_there_can_be() {
 }
 
 #[test]
-fn a_full_network_with_members_is_not_said_to_be_enlarged() {
+fn enlarging_a_full_network_is_not_suggested_while_it_has_members() {
     let file = |replicas: usize| {
         format!(
             "muster: 1\nplatform: demo\nnetworks:\n  tiny: {{subnet: 10.9.0.0/26}}\nservices:\n  x:\n    kind: app\n    \

@@ -11,7 +11,7 @@ fn carry_out(world: &mut World, which: &str) {
 }
 
 #[test]
-fn nobody_is_rendered_before_its_secrets_exist() {
+fn no_member_is_rendered_before_its_secrets_exist() {
     let mut world = World::new(1);
     world.apply_spec(&spec(serde_json::json!({ "cache": { "kind": "redis", "mode": "single" } })));
     carry_out(&mut world, "place");
@@ -25,7 +25,7 @@ fn nobody_is_rendered_before_its_secrets_exist() {
 }
 
 #[test]
-fn whoever_waits_for_its_turn_keeps_its_revision_and_learns_where_others_are() {
+fn a_member_awaiting_its_update_keeps_its_revision_but_gets_new_peers() {
     let services = |image: &str| {
         let web = serde_json::json!({ "kind": "app", "image": image, "uses": [{ "service": "db" }] });
         serde_json::json!({ "db": { "kind": "app", "image": "demo/db:1" }, "web": web })

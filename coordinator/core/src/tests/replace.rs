@@ -95,7 +95,7 @@ fn without_a_fourth_host_a_member_of_galera_leaves_first() {
 }
 
 #[test]
-fn a_service_is_removed_with_whoever_was_to_be_replaced() {
+fn removing_a_service_also_removes_its_outgoing_members() {
     let (mut world, slot, old) = galera(4);
     let operation = OperationId(replace(&mut world, "shop", slot, false));
     world.run_until("both", |s| s.members_of(&name("shop")).get(&slot).is_some_and(|(new, _)| *new != old));
@@ -160,7 +160,7 @@ fn a_lost_hosts_member_is_replaced_before_its_time() {
 }
 
 #[test]
-fn of_those_that_are_shut_out_only_the_one_that_is_replaced_stays_so() {
+fn only_the_member_being_replaced_stays_fenced() {
     let mut world = web(2);
     replace(&mut world, "web", 1, false);
     let (service, now) = (name("web"), world.now);
@@ -172,7 +172,7 @@ fn of_those_that_are_shut_out_only_the_one_that_is_replaced_stays_so() {
 }
 
 #[test]
-fn a_lost_member_that_is_shut_out_is_let_in_again_once_another_one_is_lost_too() {
+fn a_lost_member_is_unfenced_once_another_is_lost_too() {
     let mut world = web(2);
     (3..=4).for_each(|number| world.join(number));
     let (lost, now) = (world.state.members_of(&name("web"))[&1].0, world.now);
@@ -211,7 +211,7 @@ fn what_would_be_unsafe_is_refused_with_the_reason() {
 }
 
 #[test]
-fn two_members_that_are_gone_do_not_hold_up_each_others_replacement() {
+fn two_lost_members_do_not_block_each_others_replacement() {
     let mut world = World::with_postgres();
     (4..=6).for_each(|number| world.join(number));
     let leader = world.leaders[&name("pg-main")];
@@ -249,7 +249,7 @@ fn a_silent_host_is_no_reason_to_take_a_copy_away_while_another_one_does_not_ser
 }
 
 #[test]
-fn a_member_whose_data_is_nowhere_else_is_replaced_only_when_its_host_is_said_to_be_lost() {
+fn the_only_copy_is_replaced_only_if_its_host_is_confirmed_lost() {
     let mut world = World::new(2);
     let web = serde_json::json!({ "web": {
         "kind": "app", "image": "demo/web:1", "volumes": [{ "name": "data", "path": "/data" }] } });

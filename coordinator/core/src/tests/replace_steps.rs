@@ -32,7 +32,7 @@ fn asked() -> World {
 }
 
 #[test]
-fn a_stop_is_waited_for_unless_the_host_is_down_and_said_to_be_lost() {
+fn a_stop_is_awaited_unless_the_host_is_down_and_confirmed_lost() {
     for (confirm_lost, is_down) in [(false, true), (true, false), (true, true)] {
         let mut world = web(2);
         world.join(3);
@@ -80,7 +80,7 @@ fn a_guard_that_holds_at_last_is_not_looked_at_once_more() {
 }
 
 #[test]
-fn an_agent_looks_whether_a_member_may_go_only_while_that_one_serves() {
+fn a_replacement_checks_the_guard_only_while_the_member_serves() {
     let mut world = guarded();
     start(&mut world, "web", REPLACE);
     let looks = next(&world).expect("its agent looks first");
@@ -109,7 +109,7 @@ fn a_replacement_is_done_when_the_new_member_serves_and_not_when_it_runs() {
 
 /// The member may become ready only through a bootstrap that waits for this operation to end.
 #[test]
-fn a_replacement_in_a_service_that_is_still_being_made_is_done_when_the_new_member_runs() {
+fn a_replacement_during_bootstrap_is_done_when_the_new_member_runs() {
     let mut world = world_of(1, serde_json::json!({ "web": { "kind": "redis", "mode": "single" } }));
     world.state.services.get_mut(&name("web")).expect("it is in the spec").formed = false;
     refilled(&mut world);
@@ -118,7 +118,7 @@ fn a_replacement_in_a_service_that_is_still_being_made_is_done_when_the_new_memb
 }
 
 #[test]
-fn a_replacement_that_asked_an_operator_goes_on_once_its_own_slot_serves() {
+fn a_paused_replacement_resumes_once_its_slot_serves() {
     let mut world = asked();
     seen(&mut world, "web/1").ready = false;
     assert_eq!(next(&world), None);
@@ -128,7 +128,7 @@ fn a_replacement_that_asked_an_operator_goes_on_once_its_own_slot_serves() {
 }
 
 #[test]
-fn a_replacement_that_asked_an_operator_does_not_go_on_while_the_old_member_is_needed() {
+fn a_paused_replacement_does_not_resume_while_the_old_member_is_needed() {
     let mut world = asked();
     let (_, new) = world.state.members_of(&name("web"))[&1];
     let old = Member { phase: Phase::Outgoing, ..new.clone() };
@@ -140,7 +140,7 @@ fn a_replacement_that_asked_an_operator_does_not_go_on_while_the_old_member_is_n
 }
 
 #[test]
-fn nobody_is_told_to_give_up_a_host_that_is_up() {
+fn no_hint_suggests_abandoning_a_live_host() {
     let mut world = web(2);
     seen(&mut world, "web/2").ready = false;
     let why = replace_refusal(&world.state, &name("web"), 1, false, world.now).expect("it is the last one");
@@ -148,7 +148,7 @@ fn nobody_is_told_to_give_up_a_host_that_is_up() {
 }
 
 #[test]
-fn a_restart_waits_for_whom_it_restarted_and_not_for_who_is_new() {
+fn a_restart_waits_for_restarted_members_but_not_for_new_ones() {
     let mut world = web(2);
     let id = start(&mut world, "web", RESTART);
     world.state.operations.get_mut(&id).expect("it runs").todo.clear();

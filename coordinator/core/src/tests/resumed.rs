@@ -23,12 +23,12 @@ fn asked(world: &mut World, id: OperationId, step: Step, reason: Reason) {
 }
 
 /// The step with which the operation resumes, if it does.
-fn goes_on(world: &World) -> Option<Step> {
+fn resumed_step(world: &World) -> Option<Step> {
     next(world).and_then(|next| next.step)
 }
 
 #[test]
-fn another_spec_is_an_answer_only_for_an_update_that_asked() {
+fn a_new_spec_resumes_only_a_paused_update() {
     let mut world = web(1);
     let id = start(&mut world, "web", OperationKind::Update);
     let before = world.state.clone();
@@ -40,14 +40,14 @@ fn another_spec_is_an_answer_only_for_an_update_that_asked() {
 }
 
 #[test]
-fn nobody_waits_for_a_member_that_was_taken_away() {
+fn a_retired_member_is_not_awaited() {
     let mut world = web(2);
     let id = start(&mut world, "web", RESTART);
     let (member, _) = world.state.members_of(&name("web"))[&2];
     asked(&mut world, id, Step::Settle { member, good_since: None }, not_ready());
-    assert_eq!(goes_on(&world), None);
+    assert_eq!(resumed_step(&world), None);
     world.state.members.remove(member);
-    assert_eq!(goes_on(&world), Some(Step::Choose));
+    assert_eq!(resumed_step(&world), Some(Step::Choose));
 }
 
 #[test]
@@ -64,27 +64,27 @@ fn a_new_member_that_was_slow_and_one_whose_host_was_down_need_no_operator_once_
         let (member, _) = world.state.members_of(&name("web"))[&1];
         let step = Step::Settle { member, good_since: None };
         asked(&mut world, id, step.clone(), reason.clone());
-        assert_eq!(goes_on(&world), needs_none.then_some(step), "{reason}");
+        assert_eq!(resumed_step(&world), needs_none.then_some(step), "{reason}");
     }
 }
 
 #[test]
-fn an_update_that_missed_a_host_goes_on_once_every_member_serves() {
+fn an_update_paused_by_a_lost_host_resumes_once_all_members_serve() {
     let mut world = web(2);
     let id = start(&mut world, "web", OperationKind::Update);
     asked(&mut world, id, Step::Choose, member_not_ready("web/1 on vps-1", &host_down()));
     seen(&mut world, "web/1").ready = false;
-    assert_eq!(goes_on(&world), None, "its host is up, and it only starts");
+    assert_eq!(resumed_step(&world), None, "its host is up, and it only starts");
     seen(&mut world, "web/1").ready = true;
-    assert_eq!(goes_on(&world), Some(Step::Choose));
+    assert_eq!(resumed_step(&world), Some(Step::Choose));
 }
 
 #[test]
-fn an_update_that_missed_no_host_waits_for_an_operators_word_although_every_member_serves() {
+fn an_update_paused_for_another_reason_waits_for_an_operator() {
     let mut world = web(2);
     let id = start(&mut world, "web", OperationKind::Update);
     asked(&mut world, id, Step::Choose, test_reason("web/1 runs an incompatible version"));
-    assert_eq!(goes_on(&world), None);
+    assert_eq!(resumed_step(&world), None);
 }
 
 /// Gives web/2 a pending restart that its agent refuses. Returns the hash of the container that it should run.
@@ -95,7 +95,7 @@ fn refuse(world: &mut World) -> String {
 }
 
 #[test]
-fn an_operation_that_missed_another_members_stop_goes_on_once_that_was_carried_out() {
+fn an_operation_paused_by_a_pending_stop_resumes_once_it_completes() {
     let mut world = web(2);
     let id = start(&mut world, "web", RESTART);
     let ordered = refuse(&mut world);
@@ -105,11 +105,11 @@ fn an_operation_that_missed_another_members_stop_goes_on_once_that_was_carried_o
     let asks = next(&world).expect("that was long enough");
     world.must(CommandKind::Advance(Box::new(asks)));
     assert!(operation(&mut world, id).needs_operator.is_some());
-    assert_eq!(goes_on(&world), None);
+    assert_eq!(resumed_step(&world), None);
     seen(&mut world, "web/2").refused.clear();
-    assert_eq!(goes_on(&world), None, "its agent began anew, and is about to refuse it again");
+    assert_eq!(resumed_step(&world), None, "its agent began anew, and is about to refuse it again");
     seen(&mut world, "web/2").container_hash = ordered;
-    assert_eq!(goes_on(&world), Some(Step::Choose));
+    assert_eq!(resumed_step(&world), Some(Step::Choose));
 }
 
 #[test]
@@ -120,20 +120,20 @@ fn a_replacement_that_missed_another_members_stop_does_not_wait_for_whom_it_repl
     asked(&mut world, id, Step::Choose, stop_refused());
     let lost = world.state.members_of(&name("web"))[&1].1.host.clone();
     world.down((1..=2).find(|number| host_id(*number) == lost).expect("there are two"));
-    assert_eq!(goes_on(&world), None);
+    assert_eq!(resumed_step(&world), None);
     let other = seen(&mut world, "web/2");
     (other.refused, other.container_hash) = (String::new(), ordered);
-    assert_eq!(goes_on(&world), Some(Step::Choose));
+    assert_eq!(resumed_step(&world), Some(Step::Choose));
 }
 
 #[test]
-fn a_replacement_has_not_come_before_the_old_member_was_taken_away() {
+fn a_replacement_is_not_complete_before_the_old_member_is_retired() {
     let mut world = web(2);
     let id = start(&mut world, "web", OperationKind::Replace { slot: 1, confirm_lost: false });
     asked(&mut world, id, Step::Choose, member_not_ready("web/2 on vps-2", &not_ready()));
-    assert_eq!(goes_on(&world), None, "who serves in the slot is the old one");
+    assert_eq!(resumed_step(&world), None, "who serves in the slot is the old one");
     operation(&mut world, id).todo.clear();
-    assert_eq!(goes_on(&world), Some(Step::Choose));
+    assert_eq!(resumed_step(&world), Some(Step::Choose));
 }
 
 /// Pauses a procedure that waits for pg-main-etcd/2, which is "starting": after a timeout if `late`, otherwise at its kind's
@@ -154,7 +154,7 @@ fn asks_on(reason: impl Fn(&str) -> Reason, late: bool) -> Option<(String, Optio
 }
 
 #[test]
-fn a_question_about_what_does_not_come_stays_and_tells_how_that_is_now() {
+fn a_timed_out_wait_stays_paused_and_updates_its_detail() {
     let now = "it: starting".to_owned();
     assert_eq!(asks_on(|who| member_not_ready(who, &not_running()), true), Some((now.clone(), Some(now))));
     assert_eq!(

@@ -62,7 +62,7 @@ fn a_users_password_changes_and_the_one_before_is_forgotten() {
 }
 
 #[test]
-fn all_of_a_service_change_at_once_and_never_twice_by_one_wish() {
+fn one_request_rotates_all_secrets_together_and_only_once() {
     let mut world = World::with_postgres();
     let id = rotate(&mut world, "");
     assert_eq!(world.await_end(id), OperationState::Done);
@@ -71,11 +71,11 @@ fn all_of_a_service_change_at_once_and_never_twice_by_one_wish() {
     assert_eq!(versions, [2; 7], "superuser, replication, rewind, restapi, probe, tls, app");
     let OperationKind::Procedure(asked) = world.operation(id).kind.clone() else { panic!() };
     // A leader that sees the finished procedure again generates no further value.
-    assert_eq!(rotate::to_make(&asked, &world.state.secrets), Vec::<String>::new());
+    assert_eq!(rotate::next_values_needed(&asked, &world.state.secrets), Vec::<String>::new());
 }
 
 #[test]
-fn a_user_who_left_the_file_holds_nothing_up() {
+fn a_removed_user_does_not_block_a_rotation() {
     let mut world = World::with_postgres();
     let users = serde_json::json!({ "pg-main": { "kind": "postgres", "users": [{ "name": "other" }] } });
     world.apply_spec(&spec(users));
@@ -109,7 +109,7 @@ fn with_a_stuck_replica() -> World {
 }
 
 #[test]
-fn new_passwords_are_given_up_for_work_that_cannot_wait() {
+fn a_rotation_is_abandoned_for_an_urgent_procedure() {
     let mut world = with_a_stuck_replica();
     let id = rotate(&mut world, "app");
     for _ in 0..10 {
@@ -130,7 +130,7 @@ fn new_passwords_are_given_up_for_work_that_cannot_wait() {
 }
 
 #[test]
-fn a_rotation_that_waits_for_an_operator_is_not_done_by_itself() {
+fn a_paused_rotation_does_not_complete_automatically() {
     let mut world = World::new(3);
     let shop = name("shop");
     world.apply_spec(&spec(serde_json::json!({ "shop": { "kind": "mariadb" } })));
@@ -218,7 +218,7 @@ fn next_with(
 }
 
 #[test]
-fn redis_accepts_both_everywhere_before_anybody_uses_the_new_one() {
+fn redis_accepts_both_passwords_everywhere_before_the_new_one_is_used() {
     let mut answers = Vec::new();
     let secrets = ["replica", "replica@next", "user-app", "user-app@next"];
     let mut labels = Vec::new();
@@ -240,7 +240,7 @@ fn redis_accepts_both_everywhere_before_anybody_uses_the_new_one() {
 }
 
 #[test]
-fn a_task_that_never_succeeds_asks_an_operator() {
+fn a_task_that_keeps_failing_pauses_the_rotation() {
     let secrets = ["user-app", "user-app@next"];
     let mut answers = Vec::new();
     for _ in 0..20 {
@@ -300,7 +300,7 @@ fn a_key_that_may_have_been_changed_is_changed_again_through_a_member_that_is_le
 
 /// Otherwise its container would keep the old credentials, which its peers reject.
 #[test]
-fn one_whose_host_was_lost_before_it_stopped_starts_anew_with_the_new_login() {
+fn a_member_lost_before_its_stop_restarts_with_the_new_credentials() {
     let mut world = super::shut_out::files();
     let files = name("files");
     let kind = rotation_of(&world.state, &files, "root").unwrap();

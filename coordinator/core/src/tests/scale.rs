@@ -1,14 +1,14 @@
 //! Scaling services up and down.
 
 use super::*;
-use crate::reconcile::surplus_waits;
+use crate::reconcile::surplus_status;
 
 fn members(count: u32) -> Arc<PlatformSpec> {
     spec(serde_json::json!({ "pg-main": { "kind": "postgres", "members": count } }))
 }
 
 #[test]
-fn a_surplus_member_that_leads_gives_its_role_away_and_leaves() {
+fn a_surplus_primary_switches_over_and_is_retired() {
     let mut world = World::with_postgres();
     world.join(4);
     world.apply_spec(&members(4));
@@ -20,7 +20,7 @@ fn a_surplus_member_that_leads_gives_its_role_away_and_leaves() {
     world.run_for(Millis::seconds(5));
     let restarts = world.restarts.len();
     world.apply_spec(&members(3));
-    assert!(surplus_waits(&world.state, &service, world.now).unwrap().contains("pg-main/4 is surplus"));
+    assert!(surplus_status(&world.state, &service, world.now).unwrap().contains("pg-main/4 is surplus"));
     world.run_until("three", |state| !state.members.contains_key(&top));
     assert_ne!(world.leaders[&service], top);
     assert_eq!(world.restarts.len(), restarts, "nobody else was restarted");

@@ -95,7 +95,7 @@ fn a_certificate_is_forgotten_a_year_after_its_end_and_a_revoked_one_never() {
 }
 
 #[test]
-fn the_audit_log_says_what_was_asked_for_and_never_the_secret() {
+fn the_audit_log_records_the_request_but_never_the_secret() {
     let mut world = World::new(1);
     let call = Command::from_actor("admin", None, put("a/b", "c2VjcmV0", 0));
     assert!(world.command(&call).is_ok());

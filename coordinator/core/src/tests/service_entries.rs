@@ -94,7 +94,7 @@ fn a_service_with_all_the_records_it_can_have_gets_no_other_one_but_may_replace_
 }
 
 #[test]
-fn a_block_that_holds_another_one_or_is_part_of_it_is_taken() {
+fn overlapping_blocks_conflict() {
     let mut world = unplaced(2);
     take(&mut world, 1, "10.44.0.16/28").expect("nobody has it");
     for net in ["10.44.0.16/28", "10.44.0.0/27", "10.44.0.24/29"] {

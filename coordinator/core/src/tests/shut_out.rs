@@ -56,7 +56,7 @@ fn given_up(world: &mut World, lost: MemberId) {
 }
 
 #[test]
-fn a_lost_server_is_replaced_once_nobody_lets_it_in_any_more() {
+fn a_lost_server_is_replaced_once_all_peers_block_it() {
     let mut world = files();
     let (lost, row) = server(&world, 1);
     world.down(number_of(&row.host));
@@ -74,7 +74,7 @@ fn a_lost_server_is_replaced_once_nobody_lets_it_in_any_more() {
 }
 
 #[test]
-fn nothing_is_given_up_while_one_host_has_not_heard_of_it() {
+fn no_server_is_retired_until_every_host_confirms_the_fence() {
     let mut world = files();
     let (lost, row) = server(&world, 1);
     world.down(number_of(&row.host));
@@ -106,7 +106,7 @@ fn a_server_that_serves_is_replaced_in_the_same_way() {
 }
 
 #[test]
-fn of_two_lost_servers_the_first_is_replaced_on_an_operators_word_and_the_other_one_follows() {
+fn of_two_lost_servers_only_the_first_replacement_needs_confirmation() {
     let mut world = servers(5, 7);
     let lost = [1, 2].map(|slot| server(&world, slot));
     lost.iter().for_each(|(_, row)| world.down(number_of(&row.host)));

@@ -49,7 +49,7 @@ fn waits(world: &World) -> Option<String> {
 }
 
 #[test]
-fn nobody_is_taken_while_another_member_of_the_service_is_about_to_go() {
+fn no_member_stops_while_another_has_a_pending_stop() {
     let mut world = services(2);
     seen(&mut world, "one", 2).refused = "it is needed".to_owned();
     let why = "one/2 cannot be stopped: guard `it is needed` failed";
@@ -57,7 +57,7 @@ fn nobody_is_taken_while_another_member_of_the_service_is_about_to_go() {
 }
 
 #[test]
-fn the_last_spare_of_another_service_is_waited_for_while_its_operation_goes_on() {
+fn another_services_last_spare_is_awaited_while_its_operation_runs() {
     let mut world = services(2);
     take_other(&mut world);
     let why = waits(&world).unwrap_or_default();
@@ -81,7 +81,7 @@ fn services_with_another_spare_or_with_none_at_all_do_not_wait_for_each_other() 
 }
 
 #[test]
-fn an_operation_that_took_nobody_away_yet_is_not_waited_for() {
+fn an_operation_that_has_stopped_no_member_is_not_awaited() {
     let mut world = services(2);
     start(&mut world, "two", REPLACE);
     seen(&mut world, "two", 2).ready = false;

@@ -63,7 +63,7 @@ fn a_member_that_was_stopped_is_started_again_if_it_is_to_run_until_the_new_one_
 }
 
 #[test]
-fn nobody_is_started_on_a_host_that_is_down() {
+fn no_member_starts_on_a_host_that_is_down() {
     let mut world = web();
     assert_eq!(waits(&world, "web"), Ok(()));
     world.down(1);
@@ -80,14 +80,14 @@ fn a_database_is_started_after_what_it_needs() {
 }
 
 #[test]
-fn a_family_with_something_new_is_updated_one_service_after_the_other() {
+fn a_service_group_is_updated_one_service_at_a_time() {
     let mut world = database();
     renew(&mut world);
     assert_eq!(updates(&world), [name("pg-main-etcd")]);
 }
 
 #[test]
-fn no_update_begins_while_another_operation_holds_the_service() {
+fn no_update_starts_while_another_operation_locks_the_service() {
     let mut world = web();
     renew(&mut world);
     assert_eq!(updates(&world), [name("web")]);
@@ -97,7 +97,7 @@ fn no_update_begins_while_another_operation_holds_the_service() {
 }
 
 #[test]
-fn an_update_that_an_operator_ended_does_not_begin_again_before_the_next_revision() {
+fn a_cancelled_update_does_not_restart_before_the_next_revision() {
     let mut world = web();
     renew(&mut world);
     let row = world.state.services.get_mut(&name("web")).expect("it is there");

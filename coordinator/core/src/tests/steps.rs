@@ -48,7 +48,7 @@ fn the_tries_of_a_step_are_not_held_against_the_next_one() {
 }
 
 #[test]
-fn what_a_step_waits_for_is_told_once() {
+fn a_wait_reason_is_reported_once() {
     let mut world = restart();
     let waits = turn(&world).wait(Millis::seconds(60), &test_reason("a host is away")).expect("it is news");
     assert_eq!(waits.status.text(), "a host is away");
@@ -58,7 +58,7 @@ fn what_a_step_waits_for_is_told_once() {
 
 /// A leader checks deadlines several times a second, except during a soak, which lasts two seconds here.
 #[test]
-fn a_deadline_that_passed_long_ago_passed_while_nobody_led_and_is_set_anew() {
+fn a_deadline_that_passed_without_a_leader_is_reset() {
     let world = restart();
     let deadline = turn(&world).operation.deadline.expect("the step has one");
     let fails = |ago: u64| {
@@ -81,7 +81,7 @@ fn whatever_has_ended_or_waits_for_an_operator_has_no_deadline() {
 }
 
 #[test]
-fn a_step_that_failed_is_told_and_leaves_no_task_behind() {
+fn a_failed_step_is_reported_and_leaves_no_task() {
     let world = restart();
     let failed = turn(&world).fail(&test_reason("it does not serve"));
     assert_eq!(failed.status.text(), "it does not serve");
@@ -91,7 +91,7 @@ fn a_step_that_failed_is_told_and_leaves_no_task_behind() {
 }
 
 #[test]
-fn an_update_that_failed_goes_back_only_if_there_is_an_earlier_spec() {
+fn a_failed_update_rolls_back_only_if_there_is_an_earlier_spec() {
     let web = |image: &str| {
         let update = serde_json::json!({ "on_failure": "rollback" });
         spec(serde_json::json!({ "web": { "kind": "app", "image": image, "update": update } }))

@@ -148,7 +148,7 @@ fn a_member_without_a_container_is_missing_only_if_its_agent_cannot_make_one() {
 }
 
 #[test]
-fn a_member_is_kept_while_an_earlier_container_serves_and_its_successor_cannot_be_made() {
+fn a_member_is_kept_while_its_new_container_cannot_be_created() {
     let mut world = World::new(1);
     world.apply_spec(&spec(serde_json::json!({ SERVICE: { "kind": "app", "image": "demo/web:1" } })));
     world.run_until("ready", |state| state.members.len() == 1 && all_ready(state));

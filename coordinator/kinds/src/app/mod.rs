@@ -66,7 +66,7 @@ impl Kind for App {
         }
         problems.extend(super::tracing::app::port_conflict(spec, &settings));
         problems.extend(settings::check_host(spec, &settings, platform));
-        problems.extend(parts::judge_resources(spec, 0));
+        problems.extend(parts::validate_resources(spec, 0));
         problems.extend(jobs::validate(name, spec, platform));
         problems.extend(settings::check_strategy(spec, &settings));
         problems.extend(oidc::validate(name, spec));

@@ -70,7 +70,12 @@ impl Kind for Backup {
         if name.as_str() == BACKUP_SERVICE && platform.backup.is_some() {
             return Vec::new();
         }
-        parts::refuse_alone(name, platform, KIND, "remove this service, and write `backup:` at the top level")
+        parts::refuse_standalone(
+            name,
+            platform,
+            KIND,
+            "remove this service, and write `backup:` at the top level",
+        )
     }
 
     fn policy(&self, spec: &ServiceSpec) -> Policy {

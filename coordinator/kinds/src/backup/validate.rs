@@ -12,7 +12,7 @@ use super::wiring::NEVER;
 use super::{NETWORK, SECRETS, method};
 use crate::kind;
 use crate::kind::Problem;
-use crate::kind::parts::{image_is_good, known_name};
+use crate::kind::parts::{is_valid_image, known_name};
 use crate::kind::prerequisites::{schedule_problem, timezone_problem};
 
 /// Validates a spec to which `muster-backup` has not been added yet.
@@ -80,7 +80,7 @@ fn overrides(own: &BackupOverrides, method: Method) -> Vec<Problem> {
         let help = if method == Method::Postgres { "remove it; WAL is always archived" } else { "remove it" };
         problems.push(Problem::new("backup.binary_log", "`binary_log` applies only to MariaDB", help));
     }
-    if own.image.as_deref().is_some_and(|image| !image_is_good(image)) {
+    if own.image.as_deref().is_some_and(|image| !is_valid_image(image)) {
         problems.push(Problem::new("backup.image", "invalid image name", "write name:tag"));
     }
     problems

@@ -7,7 +7,7 @@ use muster_model::ids::MemberId;
 use muster_model::reason::Reason;
 use muster_state::model::procedure::Procedure;
 
-use super::observe::is_in_step;
+use super::observe::is_synced;
 use super::{join, reason};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
@@ -16,7 +16,7 @@ pub const NAME: &str = "etcd-made-anew";
 /// The replacement of the only member, which has no cluster to join.
 pub fn successor<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
     let [only] = service.members.as_slice() else { return None };
-    join::is_stranger(service, only).then_some(only)
+    join::is_unlisted(service, only).then_some(only)
 }
 
 /// Whether only one etcd member is placed, however many slots there are, and at most one database member has had data.
@@ -27,14 +27,14 @@ pub fn is_alone(service: &ServiceFacts<'_>) -> bool {
 
 /// Allows the replacement if the member is not serving, and the database's hosts are up so that it can be restarted.
 pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), Reason> {
-    if service.members.iter().any(|m| m.member == member && is_in_step(m)) {
+    if service.members.iter().any(|m| m.member == member && is_synced(m)) {
         let why = if service.slots == 1 { reason::single_member } else { reason::others_not_placed };
         return Err(why(service.name));
     }
-    owner_is_there(service)
+    owner_hosts_up(service)
 }
 
-fn owner_is_there(service: &ServiceFacts<'_>) -> Result<(), Reason> {
+fn owner_hosts_up(service: &ServiceFacts<'_>) -> Result<(), Reason> {
     let away = service.owner_members.iter().find(|owner| !owner.host_up);
     away.map_or(Ok(()), |owner| Err(reason::database_host_down(&owner.host_name)))
 }
@@ -42,7 +42,7 @@ fn owner_is_there(service: &ServiceFacts<'_>) -> Result<(), Reason> {
 /// Due once the replacement is placed, until the database has been stopped for its restart.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     let new = successor(service).filter(|new| service.formed && new.host_up)?;
-    owner_is_there(service).ok()?;
+    owner_hosts_up(service).ok()?;
     Some(Procedure {
         name: NAME.to_owned(),
         why: format!(
@@ -57,7 +57,7 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
 /// Restarts the database once the new member serves. The member is recorded between the stop and the start: if the procedure
 /// is interrupted after that, the database starts automatically.
 pub fn proceed(service: &ServiceFacts<'_>) -> ProcedureStep {
-    if let Err(why) = owner_is_there(service) {
+    if let Err(why) = owner_hosts_up(service) {
         return ProcedureStep::Failed(why);
     }
     let ids = |fits: fn(&MemberFacts) -> bool| -> Vec<MemberId> {
@@ -72,11 +72,11 @@ pub fn proceed(service: &ServiceFacts<'_>) -> ProcedureStep {
     if !new.host_up {
         return ProcedureStep::Failed(parts::why_not_ready(service, new));
     }
-    if !is_in_step(new) {
+    if !is_synced(new) {
         return ProcedureStep::Wait(parts::why_not_ready(service, new));
     }
     match ids(|owner| !owner.stopped) {
-        running if running.is_empty() => join::is_known(new),
+        running if running.is_empty() => join::record_listed(new),
         running => ProcedureStep::Stop(running),
     }
 }
@@ -90,7 +90,7 @@ mod tests {
 
     /// The spec was changed to `mode: ha` after the host was lost.
     #[test]
-    fn one_that_was_to_get_others_is_replaced_before_anybody_joins() {
+    fn a_lost_only_member_is_replaced_before_the_cluster_grows() {
         let (service, spec) = (name("locks"), golden::spec(r#"{"kind":"etcd"}"#));
         let away = |slot, had_data| MemberFacts { had_data, ..golden::member(slot, "", false) };
         let mut only = away(1, true);
@@ -107,7 +107,7 @@ mod tests {
 
     /// A new member's configuration lists all placed members, and must match the member list at its first start.
     #[test]
-    fn nobody_is_placed_beside_one_that_never_started_wherever_its_host_is() {
+    fn a_member_that_never_started_blocks_placement_even_if_its_host_is_down() {
         let (service, spec) = (name("locks"), golden::spec(r#"{"kind":"etcd"}"#));
         let records = std::collections::BTreeMap::from([("slot-2".to_owned(), "2".to_owned())]);
         let asked = |had_data| {
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_serves_alone_tells_whether_others_are_still_to_come() {
+    fn refusing_to_replace_the_only_member_mentions_unplaced_slots() {
         let (service, spec) = (name("locks"), golden::spec(r#"{"kind":"etcd"}"#));
         let why = |slots| {
             let known = golden::facts(&service, &spec, vec![golden::member(1, "leader", true)]);

@@ -59,7 +59,7 @@ impl Cluster {
         self.files.iter().enumerate().map(one).collect()
     }
 
-    fn judge<T>(&self, members: Vec<MemberFacts>, ask: impl FnOnce(&ServiceFacts<'_>) -> T) -> T {
+    fn with_facts<T>(&self, members: Vec<MemberFacts>, ask: impl FnOnce(&ServiceFacts<'_>) -> T) -> T {
         let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
         let known = facts(&service, &spec, members);
         ask(&ServiceFacts {
@@ -71,11 +71,11 @@ impl Cluster {
     }
 
     fn due(&self) -> Option<Procedure> {
-        self.judge(self.members(), |facts| Etcd.due(facts))
+        self.with_facts(self.members(), |facts| Etcd.due(facts))
     }
 
     fn step(&self, procedure: &Procedure) -> ProcedureStep {
-        self.judge(self.members(), |facts| Etcd.proceed(facts, procedure, &self.answers))
+        self.with_facts(self.members(), |facts| Etcd.proceed(facts, procedure, &self.answers))
     }
 
     /// Runs tasks until another kind of step follows. Returns the actions, without status reads, and that step.
@@ -151,7 +151,7 @@ impl Cluster {
 }
 
 #[test]
-fn followers_come_first_and_the_leader_after_another_one_leads() {
+fn followers_go_first_and_the_leader_after_a_transfer() {
     let mut three = cluster(&[(200, 10); 3], 10);
     assert!(three.due().unwrap().why.contains("locks/1 uses only 10 MiB of its 200 MiB"));
     let (done, end) = three.run();
@@ -173,32 +173,32 @@ fn a_file_with_little_to_give_back_is_left_alone() {
 fn nothing_is_touched_while_a_member_is_missing_or_behind() {
     let three = cluster(&[(200, 10); 3], 10);
     let procedure = three.due().unwrap();
-    let judge = |change: &dyn Fn(&mut Vec<MemberFacts>)| {
+    let with_facts = |change: &dyn Fn(&mut Vec<MemberFacts>)| {
         let mut members = three.members();
         change(&mut members);
-        let due = three.judge(members.clone(), |facts| Etcd.due(facts));
-        (due, three.judge(members, |facts| Etcd.proceed(facts, &procedure, &[])))
+        let due = three.with_facts(members.clone(), |facts| Etcd.due(facts));
+        (due, three.with_facts(members, |facts| Etcd.proceed(facts, &procedure, &[])))
     };
     let away = |members: &mut Vec<MemberFacts>| (members[2].host_up, members[2].seen) = (false, None);
-    let (due, step) = judge(&away);
+    let (due, step) = with_facts(&away);
     assert_eq!(
         (due, step),
         (None, ProcedureStep::Failed(member_not_ready("locks/3 on host-3", &host_down())))
     );
-    let (due, step) = judge(&|members| drop(members.pop()));
+    let (due, step) = with_facts(&|members| drop(members.pop()));
     assert_eq!((due, step), (None, ProcedureStep::Failed(reason::members_not_placed(&name("locks"), 2, 3))));
     let behind = |members: &mut Vec<MemberFacts>, since: u64| {
         members[1].seen.as_mut().unwrap().caught_up = false;
         members[1].seen_since = Timestamp(since);
     };
-    let (due, step) = judge(&|members| behind(members, three.now - 59_999));
+    let (due, step) = with_facts(&|members| behind(members, three.now - 59_999));
     assert!(due.is_none() && matches!(step, ProcedureStep::Wait(_)), "it was blocked a moment ago: {step:?}");
-    let (_, step) = judge(&|members| behind(members, three.now - 60_000));
+    let (_, step) = with_facts(&|members| behind(members, three.now - 60_000));
     assert!(matches!(step, ProcedureStep::Failed(_)), "the operation holds nobody up: {step:?}");
 }
 
 #[test]
-fn what_all_told_counts_for_a_moment_and_only_if_they_agree() {
+fn status_is_used_only_while_fresh_and_with_one_leader() {
     let mut three = cluster(&[(200, 10); 3], 10);
     let procedure = three.due().unwrap();
     let asks = |three: &Cluster| match three.step(&procedure) {
@@ -248,7 +248,7 @@ fn keys_that_fill_the_file_are_an_operators_matter() {
 }
 
 #[test]
-fn what_fails_again_and_again_rests_for_an_hour_unless_nothing_can_be_written() {
+fn repeated_failures_delay_it_for_an_hour_unless_writes_are_blocked() {
     let mut three = cluster(&[(200, 10); 3], 10);
     three.no_room = true;
     let (done, end) = three.run();
@@ -268,13 +268,13 @@ fn what_fails_again_and_again_rests_for_an_hour_unless_nothing_can_be_written() 
 }
 
 #[test]
-fn whoever_leads_instead_is_best_not_beside_the_databases_leader() {
+fn the_next_leader_avoids_the_host_of_the_database_primary() {
     let mut three = cluster(&[(200, 10), (10, 10), (10, 10)], 10);
     let procedure = three.due().expect("one file is large");
     let label = format!("every member tells its size @{}", three.now);
     three.answers = vec![(label, TaskOutcome::Done { answer: three.status() })];
     let next = |database: u32| {
-        let step = three.judge(three.members(), |facts| {
+        let step = three.with_facts(three.members(), |facts| {
             let owner_members = vec![member(database, "leader", true)];
             let beside = ServiceFacts { owner_members, ..facts.clone() };
             Etcd.proceed(&beside, &procedure, &three.answers)

@@ -13,9 +13,9 @@ use muster_state::state::command::TaskDraft;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::observe::is_in_step;
+use super::observe::is_synced;
 use super::render::{HEALTH, PEER_PORT};
-use super::{CLIENT_PORT, LEARNER, anew, reason};
+use super::{CLIENT_PORT, LEARNER, quorum_recovery, reason};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
 pub const JOIN: &str = "etcd-join";
@@ -50,18 +50,18 @@ struct List {
 }
 
 /// The key of the record that holds the ID of the last member of this slot that was added to the member list.
-fn known_key(slot: u32) -> String {
+fn listed_key(slot: u32) -> String {
     format!("slot-{slot}")
 }
 
 /// Whether the member was placed into an existing cluster and is not yet recorded as being on its member list.
-pub fn is_stranger(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
-    member.joins_existing && service.records.get(&known_key(member.slot)) != Some(&member.member.to_string())
+pub fn is_unlisted(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
+    member.joins_existing && service.records.get(&listed_key(member.slot)) != Some(&member.member.to_string())
 }
 
 /// Records that the member is on the member list.
-pub fn is_known(member: &MemberFacts) -> ProcedureStep {
-    ProcedureStep::Record { key: known_key(member.slot), value: member.member.to_string() }
+pub fn record_listed(member: &MemberFacts) -> ProcedureStep {
+    ProcedureStep::Record { key: listed_key(member.slot), value: member.member.to_string() }
 }
 
 fn is_learner(member: &MemberFacts) -> bool {
@@ -71,7 +71,7 @@ fn is_learner(member: &MemberFacts) -> bool {
 /// Whether the member counts towards the quorum. One that joins does so only after its first start and its promotion.
 pub fn has_vote(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     let ran = !member.joins_existing || member.had_data;
-    ran && !is_learner(member) && !is_stranger(service, member)
+    ran && !is_learner(member) && !is_unlisted(service, member)
 }
 
 /// Due if a new member has to be added to the member list, or a learner has to be promoted.
@@ -79,9 +79,9 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     if !service.formed {
         return None;
     }
-    let new = service.members.iter().find(|m| m.host_up && (is_stranger(service, m) || is_learner(m)))?;
+    let new = service.members.iter().find(|m| m.host_up && (is_unlisted(service, m) || is_learner(m)))?;
     // Membership changes need a leader.
-    teller(service, new.member)?;
+    contact(service, new.member)?;
     Some(Procedure {
         name: JOIN.to_owned(),
         can_wait: false,
@@ -94,21 +94,21 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
 }
 
 /// The synced voter that receives membership requests. The leader is preferred, so that they need no forwarding.
-fn teller<'a>(service: &'a ServiceFacts<'_>, new: MemberId) -> Option<&'a MemberFacts> {
+fn contact<'a>(service: &'a ServiceFacts<'_>, new: MemberId) -> Option<&'a MemberFacts> {
     let good = service
         .members
         .iter()
-        .filter(|m| m.member != new && is_in_step(m) && !is_stranger(service, m) && !is_learner(m));
+        .filter(|m| m.member != new && is_synced(m) && !is_unlisted(service, m) && !is_learner(m));
     good.min_by_key(|m| !parts::has_role(m, "leader"))
 }
 
 /// Allows one new member at a time, even if its host is down: at its first start, etcd requires the configured peers to
 /// match the member list.
 pub fn may_place(service: &ServiceFacts<'_>) -> Result<(), Reason> {
-    if service.formed && !service.members.is_empty() && !service.members.iter().any(is_in_step) {
+    if service.formed && !service.members.is_empty() && !service.members.iter().any(is_synced) {
         return Err(reason::no_leader_to_join(service.name));
     }
-    let unsettled = |m: &&MemberFacts| m.host_up && !is_in_step(m) || !has_vote(service, m);
+    let unsettled = |m: &&MemberFacts| m.host_up && !is_synced(m) || !has_vote(service, m);
     match service.members.iter().find(unsettled) {
         Some(other) if service.formed => Err(parts::why_not_ready(service, other)),
         _ => Ok(()),
@@ -116,17 +116,17 @@ pub fn may_place(service: &ServiceFacts<'_>) -> Result<(), Reason> {
 }
 
 /// The member that the procedure adds.
-fn newcomer<'a>(service: &'a ServiceFacts<'_>, procedure: &Procedure) -> Option<&'a MemberFacts> {
+fn joining_member<'a>(service: &'a ServiceFacts<'_>, procedure: &Procedure) -> Option<&'a MemberFacts> {
     let wanted = procedure.arguments.get("member");
     service.members.iter().find(|m| Some(&m.member.to_string()) == wanted)
 }
 
 /// Whether a paused join can resume: it can now make progress, or must end because the new member or the quorum is lost.
-pub fn goes_on(service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
-    let Some(new) = newcomer(service, procedure).filter(|new| new.host_up) else { return true };
-    match teller(service, new.member) {
-        Some(_) => is_stranger(service, new) || is_learner(new) || is_in_step(new),
-        None => anew::due(service).is_some(),
+pub fn can_resume(service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
+    let Some(new) = joining_member(service, procedure).filter(|new| new.host_up) else { return true };
+    match contact(service, new.member) {
+        Some(_) => is_unlisted(service, new) || is_learner(new) || is_synced(new),
+        None => quorum_recovery::due(service).is_some(),
     }
 }
 
@@ -136,17 +136,17 @@ pub fn proceed(
     procedure: &Procedure,
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
-    let Some(new) = newcomer(service, procedure) else {
+    let Some(new) = joining_member(service, procedure) else {
         return ProcedureStep::Done(reason::new_member_removed());
     };
     if !new.host_up {
         // Waiting would block replacements in the service group, including that of this member.
         return ProcedureStep::Failed(reason::join_postponed(&new.host_name));
     }
-    let Some(teller) = teller(service, new.member) else {
+    let Some(contact) = contact(service, new.member) else {
         let why = reason::no_leader(service.name);
         // Waiting would block the quorum recovery, which is a separate procedure.
-        let lost = anew::due(service).is_some();
+        let lost = quorum_recovery::due(service).is_some();
         return if lost { ProcedureStep::Failed(why) } else { ProcedureStep::Wait(why) };
     };
     let list = match answers.last() {
@@ -155,24 +155,24 @@ pub fn proceed(
         }
         _ => None,
     };
-    let Some(list) = list else { return ask(service, teller, answers) };
+    let Some(list) = list else { return list_members(service, contact, answers) };
     let Some(url) = peer_url(new) else {
         let reason = reason::no_address(service.name, new.slot);
         return ProcedureStep::stuck(service.name.as_str(), new.slot, reason);
     };
-    if let Some(gone) = list.members.iter().find(|row| !belongs(service, row)) {
+    if let Some(gone) = list.members.iter().find(|row| !is_current_member(service, row)) {
         let what = if gone.name.is_empty() { gone.peer_urls.join(", ") } else { gone.name.clone() };
-        return task(service, teller, format!("{what}{REMOVE}"), "remove", &json!({ "ID": gone.id }));
+        return task(service, contact, format!("{what}{REMOVE}"), "remove", &json!({ "ID": gone.id }));
     }
     let Some(row) = list.members.iter().find(|row| row.peer_urls.contains(&url)) else {
         let label = format!("{}{ADD}", title(service, new));
-        return task(service, teller, label, "add", &json!({ "peerURLs": [url], "isLearner": true }));
+        return task(service, contact, label, "add", &json!({ "peerURLs": [url], "isLearner": true }));
     };
-    if is_stranger(service, new) {
-        return is_known(new);
+    if is_unlisted(service, new) {
+        return record_listed(new);
     }
     if !row.learner {
-        return if is_in_step(new) {
+        return if is_synced(new) {
             ProcedureStep::Done(reason::joined(&title(service, new)))
         } else {
             ProcedureStep::Wait(parts::why_not_ready(service, new))
@@ -180,7 +180,7 @@ pub fn proceed(
     }
     if is_learner(new) {
         let label = format!("{}{PROMOTE}", title(service, new));
-        return task(service, teller, label, "promote", &json!({ "ID": row.id }));
+        return task(service, contact, label, "promote", &json!({ "ID": row.id }));
     }
     ProcedureStep::Wait(parts::why_not_ready(service, new))
 }
@@ -195,22 +195,26 @@ fn peer_url(member: &MemberFacts) -> Option<String> {
 }
 
 /// Whether the entry is a current member of the service. It is matched by name, or by address before its first start.
-fn belongs(service: &ServiceFacts<'_>, row: &Row) -> bool {
+fn is_current_member(service: &ServiceFacts<'_>, row: &Row) -> bool {
     service.members.iter().any(|member| {
         let here = peer_url(member).is_some_and(|url| row.peer_urls.contains(&url));
         if row.name.is_empty() { here } else { row.name == title(service, member) }
     })
 }
 
-fn ask(service: &ServiceFacts<'_>, teller: &MemberFacts, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
+fn list_members(
+    service: &ServiceFacts<'_>,
+    contact: &MemberFacts,
+    answers: &[(String, TaskOutcome)],
+) -> ProcedureStep {
     let failed = |(_, outcome): &&(String, TaskOutcome)| !matches!(outcome, TaskOutcome::Done { .. });
     let failures: Vec<_> = answers.iter().filter(failed).collect();
     match failures.last() {
         Some((label, outcome)) if failures.len() >= TRIES_MAX => {
             let why = reason::join_failed(service.name, status(service, label).text(), &outcome.to_string());
-            ProcedureStep::stuck(service.name.as_str(), teller.slot, why)
+            ProcedureStep::stuck(service.name.as_str(), contact.slot, why)
         }
-        _ => task(service, teller, LIST.to_owned(), "list", &json!({})),
+        _ => task(service, contact, LIST.to_owned(), "list", &json!({})),
     }
 }
 
@@ -225,7 +229,7 @@ fn status(service: &ServiceFacts<'_>, label: &str) -> Reason {
 /// A request to etcd's membership API, guarded by a health check of the member that receives it.
 fn task(
     service: &ServiceFacts<'_>,
-    teller: &MemberFacts,
+    contact: &MemberFacts,
     label: String,
     verb: &str,
     body: &Value,
@@ -237,7 +241,7 @@ fn task(
     };
     let guard = Guard { name: "it has a leader".to_owned(), probe: health, accept: Predicate::Ok };
     let task = TaskDraft {
-        member: teller.member,
+        member: contact.member,
         guard: Some(guard),
         what: TaskKind::Act { act: Act::Http(http) },
         timeout_ms: TIMEOUT_MS,

@@ -1,13 +1,13 @@
 //! The kind `etcd`, which holds another service's leader lock. Its members bootstrap together, and change one at a time.
 
 mod alone;
-mod anew;
 mod defaults_1;
 mod defragment;
 #[cfg(test)]
 mod defragment_tests;
 mod join;
 mod observe;
+mod quorum_recovery;
 mod reason;
 mod render;
 #[cfg(test)]
@@ -95,9 +95,9 @@ impl Kind for Etcd {
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
-        problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
+        problems.extend(parts::validate_resources(spec, 64 * parts::MIB));
         // The client port has no authentication, so applications must never connect to it.
-        problems.extend(parts::refuse_alone(
+        problems.extend(parts::refuse_standalone(
             name,
             platform,
             "etcd",
@@ -171,8 +171,8 @@ impl Kind for Etcd {
 impl Lifecycle for Etcd {
     /// A synced majority proves that the member list is stored, even if an alarm blocks writes.
     fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
-        let in_step = service.members.iter().filter(|member| observe::is_in_step(member)).count();
-        in_step >= parts::majority(service.slots as usize)
+        let synced = service.members.iter().filter(|member| observe::is_synced(member)).count();
+        synced >= parts::majority(service.slots as usize)
     }
 
     fn may_place(&self, service: &ServiceFacts<'_>) -> Result<(), Reason> {
@@ -182,9 +182,9 @@ impl Lifecycle for Etcd {
     /// The initial members start once all are placed, because their first start stores the member list. A later member
     /// starts once it has been added to that list.
     fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
-        let stranger = |m: &&crate::kind::MemberFacts| m.slot == slot && join::is_stranger(service, m);
+        let unlisted = |m: &&crate::kind::MemberFacts| m.slot == slot && join::is_unlisted(service, m);
         let others = alone::successor(service).is_none();
-        if service.formed && others && service.members.iter().any(|m| stranger(&m)) {
+        if service.formed && others && service.members.iter().any(|m| unlisted(&m)) {
             return Err(reason::not_added(service.name));
         }
         quorum::all_placed(service)
@@ -218,16 +218,16 @@ impl Lifecycle for Etcd {
             return alone::may_replace(service, member);
         }
         let others = || service.members.iter().filter(|m| m.member != member);
-        if let Some(other) = others().find(|m| m.host_up && !observe::is_in_step(m)) {
+        if let Some(other) = others().find(|m| m.host_up && !observe::is_synced(m)) {
             return Err(parts::why_not_ready(service, other));
         }
         // Replacing a non-voter cannot lose the quorum, and keeping it would block the next join.
         let votes = service.members.iter().any(|m| m.member == member && join::has_vote(service, m));
-        if !votes && others().any(observe::is_in_step) {
+        if !votes && others().any(observe::is_synced) {
             return Ok(());
         }
         let (ready, need) =
-            (others().filter(|m| observe::is_in_step(m)).count(), parts::majority(service.slots as usize));
+            (others().filter(|m| observe::is_synced(m)).count(), parts::majority(service.slots as usize));
         if ready < need {
             return Err(reason::no_quorum_for_change(service.name, ready, need));
         }
@@ -238,7 +238,7 @@ impl Lifecycle for Etcd {
 impl Procedures for Etcd {
     fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
         let joins = || alone::due(service).or_else(|| join::due(service));
-        anew::due(service).or_else(joins).or_else(|| defragment::due(service))
+        quorum_recovery::due(service).or_else(joins).or_else(|| defragment::due(service))
     }
 
     fn proceed(
@@ -249,7 +249,7 @@ impl Procedures for Etcd {
     ) -> ProcedureStep {
         match procedure.name.as_str() {
             alone::NAME => alone::proceed(service),
-            anew::NAME => anew::proceed(service, answers),
+            quorum_recovery::NAME => quorum_recovery::proceed(service, answers),
             defragment::NAME => defragment::proceed(service, procedure, answers),
             _ => join::proceed(service, procedure, answers),
         }
@@ -258,8 +258,8 @@ impl Procedures for Etcd {
     /// A paused quorum recovery ends if the lost hosts return, and a paused join continues once the new member runs.
     fn resumes_automatically(&self, service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
         match procedure.name.as_str() {
-            anew::NAME => true,
-            join::JOIN => join::goes_on(service, procedure),
+            quorum_recovery::NAME => true,
+            join::JOIN => join::can_resume(service, procedure),
             _ => false,
         }
     }

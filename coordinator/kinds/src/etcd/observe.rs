@@ -75,7 +75,7 @@ pub fn size_of(member: &MemberFacts) -> Option<(u64, u64)> {
 }
 
 /// Whether the member is a healthy voter with a leader, even if a NOSPACE alarm blocks writes.
-pub fn is_in_step(member: &MemberFacts) -> bool {
+pub fn is_synced(member: &MemberFacts) -> bool {
     member.seen.as_ref().is_some_and(|seen| seen.caught_up)
 }
 

@@ -151,20 +151,20 @@ fn joining() -> Procedure {
 fn a_new_member_that_starts_late_gets_its_vote_without_an_operator() {
     let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
     let records = BTreeMap::from([("slot-3".to_owned(), "3".to_owned())]);
-    let goes_on = |third: MemberFacts| {
+    let can_resume = |third: MemberFacts| {
         let members = vec![member(1, "leader", true), member(2, "follower", true), third];
         let known = ServiceFacts { records: &records, ..facts(&service, &spec, members) };
         Etcd.resumes_automatically(&known, &joining())
     };
     let new = |role, ready| MemberFacts { joins_existing: true, ..member(3, role, ready) };
     let missing = MemberFacts { seen: None, ..new("", false) };
-    assert!(!goes_on(missing.clone()), "nothing has changed");
-    assert!(goes_on(new("learner", false)) && goes_on(new("follower", true)));
-    assert!(goes_on(MemberFacts { host_up: false, ..missing }), "it makes way, and begins again later");
+    assert!(!can_resume(missing.clone()), "nothing has changed");
+    assert!(can_resume(new("learner", false)) && can_resume(new("follower", true)));
+    assert!(can_resume(MemberFacts { host_up: false, ..missing }), "it makes way, and begins again later");
 }
 
 #[test]
-fn an_operator_is_asked_after_twenty_tries_to_let_a_member_in() {
+fn a_join_pauses_after_twenty_failures() {
     let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
     let new = MemberFacts { joins_existing: true, ..member(3, "", false) };
     let it = facts(&service, &spec, vec![member(1, "leader", true), member(2, "follower", true), new]);
@@ -179,7 +179,7 @@ fn an_operator_is_asked_after_twenty_tries_to_let_a_member_in() {
 }
 
 #[test]
-fn once_the_majority_is_lost_the_work_that_is_due_begins_with_a_question() {
+fn quorum_recovery_starts_with_a_confirmation() {
     let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
     let gone = |slot| MemberFacts { host_up: false, seen: None, ..member(slot, "", false) };
     let known = facts(&service, &spec, vec![member(1, "", false), gone(2), gone(3)]);
@@ -198,7 +198,7 @@ fn a_learner_says_that_it_has_no_vote_yet() {
 }
 
 #[test]
-fn the_largest_file_is_told_in_mib() {
+fn the_largest_file_is_reported_in_mib() {
     let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
     let with_file = |slot, on_disk: u64| {
         let size = |mib: u64| (mib << 20).to_string();

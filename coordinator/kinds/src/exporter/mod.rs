@@ -112,8 +112,8 @@ impl Kind for Exporter {
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
-        problems.extend(parts::judge_resources(spec, 16 * parts::MIB));
-        problems.extend(parts::refuse_alone(
+        problems.extend(parts::validate_resources(spec, 16 * parts::MIB));
+        problems.extend(parts::refuse_standalone(
             name,
             platform,
             "exporter",

@@ -23,7 +23,7 @@ fn it_does_not_stand_alone() {
 }
 
 #[test]
-fn it_has_the_slots_of_its_owner_and_is_asked_where_its_readers_are() {
+fn it_has_its_owners_slots_and_is_probed_in_the_scrapers_network() {
     let layout = Exporter.layout(&name("it-metrics"), &spec(OWN));
     assert_eq!((layout.slots, layout.indexes()), (2, vec![3, 5]));
     assert_eq!(layout.networks, [name("monnet"), name("dbnet")]);
@@ -74,7 +74,7 @@ const WATCHED: [&str; 6] = [
 ];
 
 #[test]
-fn each_member_of_each_kind_has_one_and_none_unless_it_is_asked_for() {
+fn each_member_has_an_exporter_only_if_metrics_are_enabled() {
     for json in WATCHED {
         assert_eq!(problems(json, &[]), [], "{json}");
         let service = spec(json);
@@ -130,7 +130,7 @@ fn they_are_rendered_as_the_golden_files_say_and_touch_no_member() {
 }
 
 #[test]
-fn a_new_ca_has_those_begin_anew_that_ask_over_tls() {
+fn a_new_ca_restarts_exporters_that_use_tls() {
     let owner = owner_of(r#"{"kind":"mariadb","metrics":true,"tls":"required"}"#);
     let files = exporters_of(owner).render(0).files;
     let ca = files.iter().find(|file| file.path == "/muster/ca.pem").expect("whom it trusts");
@@ -203,7 +203,7 @@ fn each_page_is_read_through_the_relay_on_its_members_host() {
 }
 
 #[test]
-fn nats_is_asked_by_its_own_exporter_and_proxies_tell_when_they_are_to() {
+fn nats_has_its_own_exporter_and_proxies_serve_metrics_if_enabled() {
     const NATS: &str = r#"{"kind":"nats","metrics":true}"#;
     let three = || vec![peer(1, 1, 17), peer(2, 2, 33), peer(3, 3, 49)];
     assert_eq!(alone(NATS, three()).render(0), alone(r#"{"kind":"nats"}"#, three()).render(0));

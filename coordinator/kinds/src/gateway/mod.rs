@@ -46,7 +46,7 @@ impl Kind for Gateway {
 
     fn validate(&self, _name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
-        problems.extend(parts::judge_resources(spec, 128 * parts::MIB));
+        problems.extend(parts::validate_resources(spec, 128 * parts::MIB));
         problems
     }
 

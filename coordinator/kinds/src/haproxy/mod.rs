@@ -84,8 +84,8 @@ impl Kind for Haproxy {
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
-        problems.extend(parts::judge_resources(spec, 32 * parts::MIB));
-        problems.extend(parts::refuse_alone(
+        problems.extend(parts::validate_resources(spec, 32 * parts::MIB));
+        problems.extend(parts::refuse_standalone(
             name,
             platform,
             "haproxy",
@@ -96,7 +96,7 @@ impl Kind for Haproxy {
 
     fn policy(&self, _spec: &ServiceSpec) -> Policy {
         Policy {
-            // Clients' writes may be there until it leaves.
+            // An outgoing member may receive writes until it is retired.
             follows_outgoing: true,
             // 1: the request filter of S3, `/primary`, and no shutdown of sessions that are still connecting.
             file_revision: 1,

@@ -11,7 +11,7 @@ use muster_model::spec::ServiceSpec;
 use super::defaults_1;
 use super::{Settings, sessions};
 use crate::kind;
-use crate::kind::front::{CONNECTIONS_MIN, Check, Front, Listener, Mode, Port, Server, Vital};
+use crate::kind::front::{CONNECTIONS_MIN, Check, Front, Listener, Mode, Port, Server, WriteCheck};
 use crate::kind::{RenderContext, parts, publish, tls};
 
 const TEMPLATE: &str = include_str!("haproxy-2.cfg");
@@ -50,7 +50,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     let reloaded =
         |path: &str, text: String| parts::file(path, text, 0o444, OnChange::Reload("reload".to_owned()));
     let mut files = vec![reloaded("/muster/haproxy.cfg", config(&front, settings.connections))];
-    let owner = context.owner.filter(|_| front.ends_tls());
+    let owner = context.owner.filter(|_| front.terminates_tls());
     files.extend(owner.map(|(name, ..)| tls::file(name, "reload")));
     files.extend(front.holds.then(|| reloaded(HOLD_AT, HOLD.to_owned())));
     if !defaults_1::lacks_session_script(front.defaults) {
@@ -115,8 +115,8 @@ fn config(front: &Front, connections: u64) -> String {
         .replace("@LISTENERS@", &listeners)
 }
 
-fn vital(vital: Vital, supervised: bool) -> String {
-    let Vital { listener, stands, fails } = vital;
+fn vital(vital: WriteCheck, supervised: bool) -> String {
+    let WriteCheck { listener, stands, fails } = vital;
     let answer = "    http-request return";
     let text = "content-type text/plain string";
     let wait = if supervised {

@@ -49,7 +49,7 @@ fn a_proxy_without_a_leader_behind_it_is_ready_but_does_not_write() {
 }
 
 #[test]
-fn a_proxy_with_a_leader_behind_it_has_nothing_to_tell() {
+fn a_proxy_with_a_primary_has_no_status_detail() {
     let answers = [("alive", true, json!("alive")), ("write", true, json!("one leads"))];
     let seen = Haproxy.interpret(&spec(r#"{"kind":"haproxy"}"#), &running("x", 1, 1, &answers));
     assert_eq!((seen.ready, seen.writes, seen.detail.as_str()), (true, Some(true), ""));

@@ -48,7 +48,7 @@ impl Kind for Job {
     }
 
     fn validate(&self, name: &Name, _spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
-        parts::refuse_alone(name, platform, NAME, "list it under `jobs:` of an app")
+        parts::refuse_standalone(name, platform, NAME, "list it under `jobs:` of an app")
     }
 
     fn policy(&self, _spec: &ServiceSpec) -> Policy {

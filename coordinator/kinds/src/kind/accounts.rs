@@ -180,7 +180,7 @@ mod tests {
     use crate::golden::{problems, refused};
 
     #[test]
-    fn nobody_gets_a_database_of_the_server_by_having_its_name() {
+    fn a_user_name_cannot_claim_a_system_database() {
         for (kind, user) in [("mariadb", "muster"), ("mariadb", "sys"), ("postgres", "template1")] {
             let with = |rest: &str| format!(r#"{{"kind":"{kind}","users":[{{"name":"{user}"}}]{rest}}}"#);
             refused(&with(""), "databases");

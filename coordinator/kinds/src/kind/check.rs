@@ -19,7 +19,7 @@ pub trait SettingsCheck: Sync {
     /// The part of a spec that decides what the server is told, apart from the image.
     fn subject(&self, spec: &ServiceSpec) -> Value;
 
-    /// Whether the operator wrote anything that only the server can judge.
+    /// Whether the operator wrote anything that only the server can validate.
     fn is_needed(&self, spec: &ServiceSpec) -> bool;
 
     /// The program that checks this rendering. The container has the files of the member's present rendering, so the command

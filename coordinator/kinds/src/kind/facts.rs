@@ -41,7 +41,7 @@ pub struct MemberFacts {
     pub revision: Revision,
     /// Its container has the newest rendering.
     pub current: bool,
-    /// [`super::Lifecycle::variant`] of its rendered plan; while its agent refuses to stop what ran before, a text that no other member has.
+    /// The [`super::Lifecycle::variant`] of its rendering, or its container's hash while its agent refuses to stop it.
     pub variant: String,
     /// Its observed status. `None` if it is unknown, belongs to an earlier revision, or its host is down.
     pub seen: Option<Observed>,

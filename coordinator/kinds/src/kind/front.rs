@@ -25,7 +25,7 @@ pub struct Front {
     /// The addresses that clients use.
     pub listeners: Vec<Listener>,
     /// The proxy's health check of its owner's write path.
-    pub vital: Option<Vital>,
+    pub vital: Option<WriteCheck>,
     /// Whether any listener delays requests with [`hold`].
     pub holds: bool,
     /// Whether the proxies serve metrics on their health port.
@@ -36,7 +36,7 @@ pub struct Front {
 
 impl Front {
     /// Whether any listener terminates TLS, and so needs the owner's certificate.
-    pub fn ends_tls(&self) -> bool {
+    pub fn terminates_tls(&self) -> bool {
         self.listeners
             .iter()
             .flat_map(|listener| &listener.ports)
@@ -94,11 +94,11 @@ pub fn hold(listener: &str, need: u32, condition: &str) -> String {
 
 /// The write path's health check, which passes while `listener` has a healthy server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Vital {
+pub struct WriteCheck {
     pub listener: &'static str,
     /// The response while the check passes.
     pub stands: &'static str,
-    /// Answer while it has none; shown to operators as `reports ...`.
+    /// The response while the check fails, shown to operators as `reports ...`.
     pub fails: &'static str,
 }
 

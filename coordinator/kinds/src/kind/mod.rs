@@ -58,7 +58,7 @@ pub use fencing::{Fencing, HostLoss, Promotion};
 pub use layout::{Apart, Child, HostPort, Layout, SecretNeed};
 pub use lifecycle::{Lifecycle, UpdateStep};
 pub use monitor::Monitor;
-pub use parts::{GETS_TO_KNOW, REPLACE_DATA_AFTER, others_tell, why_not_ready};
+pub use parts::{GETS_TO_KNOW, REPLACE_DATA_AFTER, fails_independently, why_not_ready};
 pub use policy::{Affinity, Policy, Standby};
 pub use procedure::{ProcedureStep, Procedures};
 pub use provider::{CONSOLE, Endpoint, Provider};
@@ -89,9 +89,9 @@ pub struct Survivability {
     /// Hosts whose loss now could lose acknowledged data, with a description of that data.
     pub may_lose_with: BTreeMap<HostId, String>,
     /// Hosts whose loss blocks failover and replacement until an operator confirms that they are powered off.
-    pub needs_word: BTreeSet<HostId>,
+    pub needs_confirmation: BTreeSet<HostId>,
     /// Hosts for which that is so only if they also run a client, with the reason. `facts::survivability` resolves these.
-    pub needs_word_with_clients: BTreeMap<HostId, String>,
+    pub needs_confirmation_with_clients: BTreeMap<HostId, String>,
 }
 
 /// One kind of service.

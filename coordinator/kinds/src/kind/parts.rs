@@ -18,7 +18,7 @@ use super::reason;
 use super::settings::Fields;
 use super::{MemberFacts, Peer, Problem, ServiceFacts, UpdateStep};
 
-/// How long a new leader goes by `liveness::seen_since`: as long as anybody waits for a member before something is decided.
+/// How long a new leader applies `liveness::seen_since`. It must cover the longest wait for a member before a decision.
 pub const GETS_TO_KNOW: Millis = Millis::seconds(180);
 
 /// The members' slots, separated by commas.
@@ -54,7 +54,7 @@ pub fn limits(spec: &ServiceSpec, default: &Limits) -> Limits {
 }
 
 /// Validates `resources`. `memory_min` is the least memory that the kind needs.
-pub fn judge_resources(spec: &ServiceSpec, memory_min: u64) -> Vec<Problem> {
+pub fn validate_resources(spec: &ServiceSpec, memory_min: u64) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut refuse = |path: &str, message: String, help: String| {
         problems.push(Problem { path: format!("resources.{path}"), message, help });
@@ -105,7 +105,7 @@ pub fn image(fields: &mut Fields<'_>, key: &'static str, default: &str) -> Strin
     let help = format!("write name:tag, for example {default}");
     let image: Option<String> = fields.get(key, &help);
     if let Some(image) = &image
-        && !image_is_good(image)
+        && !is_valid_image(image)
     {
         fields.problem(key, "invalid image name", help);
     }
@@ -113,7 +113,7 @@ pub fn image(fields: &mut Fields<'_>, key: &'static str, default: &str) -> Strin
 }
 
 /// Whether a text can be the name of an image: `[registry[:port]/]path[:tag][@sha256:digest]`.
-pub fn image_is_good(image: &str) -> bool {
+pub fn is_valid_image(image: &str) -> bool {
     let (name, digest) = image.split_once('@').unwrap_or((image, ""));
     let digest_is_good = digest.is_empty() && !image.ends_with('@')
         || digest.strip_prefix("sha256:").is_some_and(|hex| {
@@ -152,7 +152,7 @@ pub fn known_name(text: &str) -> Name {
 }
 
 /// Refuses a top-level service of a kind that runs only as a child service.
-pub fn refuse_alone(name: &Name, platform: &PlatformSpec, kind: &str, instead: &str) -> Vec<Problem> {
+pub fn refuse_standalone(name: &Name, platform: &PlatformSpec, kind: &str, instead: &str) -> Vec<Problem> {
     if !platform.services.contains_key(name) {
         return Vec::new();
     }
@@ -350,11 +350,11 @@ pub fn others_ready(service: &ServiceFacts<'_>, member: muster_model::ids::Membe
 /// needed.
 pub fn is_broken(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     let stopped = member.seen.as_ref().is_some_and(|seen| !seen.running);
-    member.host_up && !is_ready(member) && (stopped || others_tell(service, member.member))
+    member.host_up && !is_ready(member) && (stopped || fails_independently(service, member.member))
 }
 
 /// Whether a member's failure cannot be due to a lost host: all others are ready, or all hosts are up.
-pub fn others_tell(service: &ServiceFacts<'_>, member: muster_model::ids::MemberId) -> bool {
+pub fn fails_independently(service: &ServiceFacts<'_>, member: muster_model::ids::MemberId) -> bool {
     others_ready(service, member).is_ok() || service.members.iter().all(|other| other.host_up)
 }
 
@@ -478,17 +478,17 @@ mod tests {
     fn an_image_is_named_by_registry_path_tag_and_digest() {
         let pinned = format!("ghcr.io/team/app:1.2@sha256:{}", "0f".repeat(32));
         for good in ["app", "muster/nats:2.9", "localhost/app", "registry:5000/a/b:1", pinned.as_str()] {
-            assert!(image_is_good(good), "{good}");
+            assert!(is_valid_image(good), "{good}");
         }
         let path = ["", "App:1", "team//app", "team/app/", "reg_istry:5000/app:1", "-registry:5000/app:1"];
         let tag_or_digest = ["app:", "app:1+2", "app:-1", "app@", "app@sha256:0f"];
         for wrong in path.iter().chain(&tag_or_digest) {
-            assert!(!image_is_good(wrong), "{wrong}");
+            assert!(!is_valid_image(wrong), "{wrong}");
         }
     }
 
     #[test]
-    fn a_part_of_a_service_is_refused_less_memory_than_its_program_needs() {
+    fn a_child_service_needs_its_minimum_memory() {
         let service = name("orders-part");
         let parts = [("etcd", 64), ("garbd", 32), ("haproxy", 32), ("maxscale", 64), ("proxysql", 64)];
         for (part, least) in parts {
@@ -524,7 +524,7 @@ mod tests {
     fn fewer_than_16_processes_are_refused() {
         let judge = |pids: u32| {
             let spec = spec(&format!(r#"{{"kind":"app","image":"a:1","resources":{{"pids":{pids}}}}}"#));
-            judge_resources(&spec, 0).into_iter().map(|problem| problem.path).collect::<Vec<_>>()
+            validate_resources(&spec, 0).into_iter().map(|problem| problem.path).collect::<Vec<_>>()
         };
         assert_eq!(judge(16), Vec::<String>::new());
         assert_eq!(judge(15), ["resources.pids"]);

@@ -37,7 +37,7 @@ pub struct Standby {
 /// How the platform treats a service. The default suits a replicated database without special needs.
 #[derive(Debug, Clone, Copy)]
 pub struct Policy {
-    /// The engine versions that an update may go to; absent = any.
+    /// Restricts the engine versions that an update may change to.
     pub release_line: Option<ReleaseLine>,
     /// Members with different images do not work together, so a new image interrupts the service.
     pub needs_one_image: bool,

@@ -3,7 +3,7 @@
 use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
 use muster_model::reason::Reason;
-use muster_state::model::procedure::{OPERATORS_WORD, Procedure};
+use muster_state::model::procedure::{OPERATOR_CONFIRMATION, Procedure};
 use muster_state::state::command::TaskDraft;
 
 use super::ServiceFacts;
@@ -52,10 +52,7 @@ pub enum ProcedureStep {
     /// Stop this member, which serves no clients, and start it next at its newest revision.
     Renew(MemberId),
     /// Store a permanent fact in [`super::ServiceFacts::records`].
-    Record {
-        key: String,
-        value: String,
-    },
+    Record { key: String, value: String },
     /// Make the next values of these secrets current. Agents still know the previous values.
     Promote(Vec<String>),
     /// Delete the previous values of these secrets.
@@ -86,7 +83,7 @@ impl ProcedureStep {
     pub fn is_answered(&self, answers: &[(String, TaskOutcome)]) -> bool {
         let Self::NeedsOperator { reason, confirms: true, .. } = self else { return false };
         answers.iter().any(|(label, outcome)| {
-            label == OPERATORS_WORD
+            label == OPERATOR_CONFIRMATION
                 && matches!(outcome, TaskOutcome::Done { answer } if reason.is_identified_by(answer))
         })
     }

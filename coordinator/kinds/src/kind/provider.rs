@@ -20,7 +20,7 @@ pub const CONSOLE: &str = "console";
 pub struct Endpoint {
     /// `write`, `read`, ...
     pub role: String,
-    /// The connection string; `${secret:NAME}` where the password stands, [`super::CA`] where the path of the CA's certificate does.
+    /// The connection string, with `${secret:NAME}` for the password and [`super::CA`] for the CA certificate's path.
     pub url: String,
 }
 

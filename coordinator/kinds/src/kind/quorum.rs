@@ -81,7 +81,7 @@ mod tests {
     use crate::kind::MemberFacts;
 
     /// Evaluates `read` for three members that are each ready, not ready, or unknown.
-    fn judge<T>(serve: [Option<bool>; 3], read: impl Fn(&ServiceFacts<'_>) -> T) -> T {
+    fn with_facts<T>(serve: [Option<bool>; 3], read: impl Fn(&ServiceFacts<'_>) -> T) -> T {
         let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
         let members = (1..).zip(serve).map(|(slot, serves)| {
             let known = member(slot, "", serves == Some(true));
@@ -92,13 +92,13 @@ mod tests {
 
     #[test]
     fn a_majority_is_more_than_half_of_all_members() {
-        assert!(judge([Some(true), Some(true), None], has_majority));
-        assert!(!judge([Some(true), Some(false), None], has_majority));
+        assert!(with_facts([Some(true), Some(true), None], has_majority));
+        assert!(!with_facts([Some(true), Some(false), None], has_majority));
     }
 
     #[test]
     fn a_service_is_down_only_if_a_majority_was_seen() {
-        let word = |serve| judge(serve, |it| health(it).word);
+        let word = |serve| with_facts(serve, |it| health(it).word);
         assert_eq!(word([Some(true), Some(false), None]), HealthWord::Down);
         assert_eq!(word([Some(true), None, None]), HealthWord::Unknown);
     }

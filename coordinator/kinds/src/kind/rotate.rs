@@ -65,17 +65,17 @@ impl Rotation {
 }
 
 /// The secrets to rotate, with their versions at the time of the request.
-fn asked(procedure: &Procedure) -> impl Iterator<Item = (&str, u64)> {
+fn requested(procedure: &Procedure) -> impl Iterator<Item = (&str, u64)> {
     procedure.arguments.iter().map(|(name, version)| (name.as_str(), version.parse().unwrap_or(0)))
 }
 
 /// The names of the next values that still have to be generated.
-pub fn to_make(procedure: &Procedure, secrets: &BTreeMap<String, SecretRow>) -> Vec<String> {
+pub fn next_values_needed(procedure: &Procedure, secrets: &BTreeMap<String, SecretRow>) -> Vec<String> {
     if procedure.name != NAME {
         return Vec::new();
     }
     let present = |name: &str, version| secrets.get(name).is_some_and(|row| row.version == version);
-    let wanted = asked(procedure).filter(|(name, version)| present(name, *version));
+    let wanted = requested(procedure).filter(|(name, version)| present(name, *version));
     wanted.map(|(name, _)| next_secret(name)).filter(|next| !secrets.contains_key(next)).collect()
 }
 
@@ -86,15 +86,15 @@ pub fn proceed(
     procedure: &Procedure,
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
-    let names: Vec<String> = asked(procedure).map(|(name, _)| name.to_owned()).collect();
+    let names: Vec<String> = requested(procedure).map(|(name, _)| name.to_owned()).collect();
     if let Some(gone) = names.iter().find(|name| !service.secrets.contains_key(*name)) {
         return ProcedureStep::Failed(reason::secret_gone(gone));
     }
-    if !to_make(procedure, service.secrets).is_empty() {
+    if !next_values_needed(procedure, service.secrets).is_empty() {
         return ProcedureStep::Wait(reason::generating_passwords());
     }
     let version = |name: &str| service.secrets.get(name).map_or(0, |row| row.version);
-    let promoted = asked(procedure).all(|(name, before)| version(name) > before);
+    let promoted = requested(procedure).all(|(name, before)| version(name) > before);
     let whole = names.iter().any(|name| stops(kind, service, name));
     let members: Vec<MemberId> = service.members.iter().map(|member| member.member).collect();
     let before = || next_task(service, kind.introduce(service, &names), answers);
@@ -106,7 +106,7 @@ pub fn proceed(
             }
             // The task may have taken effect and locked clients out, so retry without waiting for a host that was lost
             // since.
-            Some(again) if was_given(service, &again, answers) => again,
+            Some(again) if can_retry(service, &again, answers) => again,
             task => all_ready(service).or(task).unwrap_or(ProcedureStep::Promote(names)),
         },
         (false, true) if service.members.iter().all(is_stopped) => ProcedureStep::Promote(names),
@@ -115,12 +115,12 @@ pub fn proceed(
             all_ready(service).filter(|_| !begun).unwrap_or(ProcedureStep::Stop(members))
         }
         (true, true) if service.members.iter().any(|member| !member.started) => ProcedureStep::Start(members),
-        (true, _) => all_ready(service).unwrap_or_else(|| ends(kind, service, names, answers)),
+        (true, _) => all_ready(service).unwrap_or_else(|| finish(kind, service, names, answers)),
     }
 }
 
 /// The steps after the new values have become current.
-fn ends(
+fn finish(
     kind: &dyn SecretRotation,
     service: &ServiceFacts<'_>,
     names: Vec<String>,
@@ -192,7 +192,7 @@ fn next_task(
 }
 
 /// Whether this task was attempted before, and its member is ready for a retry.
-fn was_given(service: &ServiceFacts<'_>, step: &ProcedureStep, answers: &[(String, TaskOutcome)]) -> bool {
+fn can_retry(service: &ServiceFacts<'_>, step: &ProcedureStep, answers: &[(String, TaskOutcome)]) -> bool {
     let ProcedureStep::Task { label, task, .. } = step else { return false };
     let mut serving = service.members.iter().filter(|member| parts::is_ready(member));
     serving.any(|member| member.member == task.member) && answers.iter().any(|(given, _)| given == label)

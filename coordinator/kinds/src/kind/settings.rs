@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::Problem;
-use super::settings_schema::{self, Notes};
+use super::settings_schema::{self, MappingSchema};
 
 /// The default length limit of a string setting, in bytes.
 pub const TEXT_LEN_MAX: usize = 4096;
@@ -26,7 +26,7 @@ pub struct Fields<'a> {
     /// The canonical forms of the values that were abbreviated, by path; outer ones first.
     canonical: Vec<(String, Value)>,
     /// Set in schema mode, which records the fields that are read.
-    notes: Option<Notes>,
+    notes: Option<MappingSchema>,
 }
 
 impl<'a> Fields<'a> {
@@ -41,11 +41,11 @@ impl<'a> Fields<'a> {
 
     /// A reader in schema mode.
     pub fn describing(map: &'a Map<String, Value>) -> Self {
-        Self { notes: Some(Notes::default()), ..Self::new(map) }
+        Self { notes: Some(MappingSchema::default()), ..Self::new(map) }
     }
 
     /// The fields that were recorded in schema mode.
-    pub fn into_notes(self) -> Notes {
+    pub fn into_notes(self) -> MappingSchema {
         self.notes.unwrap_or_default()
     }
 
@@ -315,7 +315,7 @@ impl<'a> Fields<'a> {
         // `kind` selects the hints for the fields that every service has.
         let fields: Vec<&str> =
             self.known.iter().copied().chain(self.at.is_empty().then_some("kind")).collect();
-        for key in unknown.take(muster_spec::MISTAKES_MAX) {
+        for key in unknown.take(muster_spec::DIAGNOSTICS_MAX) {
             let help = muster_spec::field_hint(key, &fields)
                 .unwrap_or_else(|| format!("known fields: {}", self.known.join(", ")));
             let short: String = key.chars().take(80).collect();

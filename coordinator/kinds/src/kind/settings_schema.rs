@@ -11,14 +11,14 @@ use super::settings::Fields;
 
 /// The schema of one mapping, collected while its reader runs.
 #[derive(Debug, Default)]
-pub struct Notes {
+pub struct MappingSchema {
     properties: Map<String, Value>,
     required: BTreeSet<&'static str>,
     /// A field that is required unless a second one is written.
     pub required_unless: Option<(&'static str, &'static str)>,
 }
 
-impl Notes {
+impl MappingSchema {
     /// Adds a field of this type.
     pub fn value<T: JsonSchema>(&mut self, key: &str, help: &str) {
         self.field(key, schema_of::<T>(), help);
@@ -142,7 +142,7 @@ mod tests {
     use crate::golden::problems;
 
     #[test]
-    fn a_field_that_is_asked_for_is_described_by_its_type_and_its_help() {
+    fn a_field_is_described_by_its_type_and_its_help() {
         let schema = describe(|fields| drop(fields.get::<String>("image", "write name:tag")));
         let image = json!({ "type": "string", "description": "write name:tag" });
         assert_eq!(schema["properties"], json!({ "image": image }));

@@ -55,7 +55,7 @@ impl ReleaseLine {
     }
 
     /// Checks a change between two images by their tags.
-    pub fn judge(&self, setting: &str, from: &str, to: &str) -> Result<(), Problem> {
+    pub fn check_images(&self, setting: &str, from: &str, to: &str) -> Result<(), Problem> {
         match self.refusal(tag(from), tag(to)) {
             Some(why) => Err(Problem::new(setting, why, self.instead)),
             None => Ok(()),
@@ -106,12 +106,12 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_judged_by_its_tag() {
+    fn an_image_is_checked_by_its_tag() {
         assert_eq!(tag("registry:5000/a/pg:15.2@sha256:00"), "15.2");
         assert_eq!(tag("registry:5000/a/pg"), "");
-        let found = LINE.judge("image", "a/pg:15", "other:5000/pg:16").unwrap_err();
+        let found = LINE.check_images("image", "a/pg:15", "other:5000/pg:16").unwrap_err();
         assert_eq!((found.path.as_str(), found.help.as_str()), ("image", "copy"));
-        assert!(LINE.judge("image", "a/pg:15", "a/pg:stable").is_ok());
+        assert!(LINE.check_images("image", "a/pg:15", "a/pg:stable").is_ok());
     }
 
     #[test]

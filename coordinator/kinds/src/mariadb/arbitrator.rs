@@ -92,9 +92,9 @@ impl Kind for Arbitrator {
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
-        problems.extend(parts::judge_resources(spec, 32 * parts::MIB));
+        problems.extend(parts::validate_resources(spec, 32 * parts::MIB));
         let instead = "it is created automatically for a service of kind `mariadb` with `members: 2`";
-        problems.extend(parts::refuse_alone(name, platform, "garbd", instead));
+        problems.extend(parts::refuse_standalone(name, platform, "garbd", instead));
         problems
     }
 

@@ -9,7 +9,7 @@ use muster_model::reason::MemberFlag;
 use muster_model::spec::ServiceSpec;
 use muster_model::time::Timestamp;
 use muster_model::view::Scheduling;
-use muster_state::model::procedure::{OPERATORS_WORD, Procedure};
+use muster_state::model::procedure::{OPERATOR_CONFIRMATION, Procedure};
 use serde_json::json;
 
 use super::tests::{HA, UUID, cluster};
@@ -259,10 +259,10 @@ fn confirm(facts: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> (Stri
     let ProcedureStep::NeedsOperator { reason, confirms: true, .. } = step else { panic!("{step:?}") };
     let mut answers = answers.to_vec();
     let other = "left out: something else".to_owned();
-    answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: other }));
+    answers.push((OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: other }));
     let again = Mariadb.proceed(facts, &procedure, &answers);
     assert!(matches!(again, ProcedureStep::NeedsOperator { .. }), "another reason was confirmed: {again:?}");
-    answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
+    answers.push((OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
     (reason.to_string(), Mariadb.proceed(facts, &procedure, &answers))
 }
 

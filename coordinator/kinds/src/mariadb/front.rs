@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::settings::Settings;
 use super::{CHECK_PORT, PORT, READ_PORT, defaults_1};
-use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Role, Server, Vital};
+use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Role, Server, WriteCheck};
 use crate::kind::{Peer, parts};
 
 /// Adds the generation and the connection limit to the proxies' settings.
@@ -53,7 +53,7 @@ pub fn front(name: &Name, _spec: &ServiceSpec, settings: &Settings, members: &[P
     };
     Front {
         listeners,
-        vital: Some(Vital { listener: "write", stands: "writer", fails: "no writer" }),
+        vital: Some(WriteCheck { listener: "write", stands: "writer", fails: "no writer" }),
         holds: false,
         metrics: settings.metrics.is_some(),
         defaults: settings.defaults,

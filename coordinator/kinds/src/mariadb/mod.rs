@@ -94,7 +94,7 @@ impl Kind for Mariadb {
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let (settings, mut problems) = Settings::read(spec, Some(platform));
         problems.extend(backup::validate(spec, &settings));
-        problems.extend(parts::judge_resources(spec, 256 * parts::MIB));
+        problems.extend(parts::validate_resources(spec, 256 * parts::MIB));
         problems.extend(settings::validate_name(name));
         problems.extend(clone::validate(name, spec, platform));
         problems
@@ -291,7 +291,7 @@ impl Configurable for Mariadb {
                 NEW_SERVICE,
             ));
         }
-        LINE.judge("image", &Settings::of(present).engine.image, &Settings::of(written).engine.image)
+        LINE.check_images("image", &Settings::of(present).engine.image, &Settings::of(written).engine.image)
     }
 
     fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {

@@ -46,7 +46,7 @@ pub fn counted(streams: &Value) -> Option<String> {
 
 /// The ids and names of silent peers that are not members. Every slot must have a member that responds to the leader, so
 /// that none of them is removed and one can take the streams. Readiness is not required: it can depend on the removal.
-fn strangers<'a>(service: &'a ServiceFacts<'_>) -> Vec<(&'a str, &'a str)> {
+fn stale_peers<'a>(service: &'a ServiceFacts<'_>) -> Vec<(&'a str, &'a str)> {
     if service.members.len() < service.slots as usize || !service.members.iter().all(responds) {
         return Vec::new();
     }
@@ -67,13 +67,13 @@ fn responds(member: &MemberFacts) -> bool {
 }
 
 /// Whether the peer's removal was abandoned.
-fn is_left(service: &ServiceFacts<'_>, id: &str) -> bool {
+fn is_abandoned(service: &ServiceFacts<'_>, id: &str) -> bool {
     service.records.get(LEFT).is_some_and(|left| left.split(',').any(|one| one == id))
 }
 
 /// Instructions for removing such a peer manually.
 pub fn left(service: &ServiceFacts<'_>) -> Option<String> {
-    let (id, name) = strangers(service).into_iter().find(|(id, _)| is_left(service, id))?;
+    let (id, name) = stale_peers(service).into_iter().find(|(id, _)| is_abandoned(service, id))?;
     let who = if name.is_empty() { id } else { name };
     let slot = service.members.first()?.slot;
     Some(format!(
@@ -85,7 +85,7 @@ pub fn left(service: &ServiceFacts<'_>) -> Option<String> {
 }
 
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
-    let (id, name) = strangers(service).into_iter().find(|(id, _)| !is_left(service, id))?;
+    let (id, name) = stale_peers(service).into_iter().find(|(id, _)| !is_abandoned(service, id))?;
     Some(Procedure {
         name: NAME.to_owned(),
         why: format!(
@@ -117,7 +117,7 @@ pub fn proceed(
         None => "",
     };
     if answers.len() >= TRIES_MAX {
-        if is_left(service, id) {
+        if is_abandoned(service, id) {
             return ProcedureStep::Failed(reason::peer_removal_failed(id, error));
         }
         let before = service.records.get(LEFT).map(|left| format!("{left},")).unwrap_or_default();

@@ -50,7 +50,7 @@ impl Kind for Nats {
 
     fn validate(&self, _name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
-        problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
+        problems.extend(parts::validate_resources(spec, 64 * parts::MIB));
         problems
     }
 
@@ -119,7 +119,7 @@ impl Kind for Nats {
                 "JetStream is disabled, usually because the disk was full; free disk space, then run `muster service restart {}`",
                 status.slot
             ),
-            Some(answer) => match complaint(&answer.body) {
+            Some(answer) => match health_error(&answer.body) {
                 Some(why) => format!("JetStream is not ready: {why}"),
                 None => "JetStream is not ready".to_owned(),
             },
@@ -287,7 +287,7 @@ impl Provider for Nats {
 }
 
 /// The error message in a response of `/healthz`.
-fn complaint(body: &str) -> Option<String> {
+fn health_error(body: &str) -> Option<String> {
     let answer: Value = serde_json::from_str(body).ok()?;
     Some(answer["error"].as_str()?.chars().take(WHY_MAX).collect())
 }

@@ -131,7 +131,7 @@ fn one_member_at_a_time_and_the_leader_last() {
 }
 
 #[test]
-fn clients_are_told_every_server_and_only_declared_users() {
+fn endpoints_list_every_server_and_only_declared_users() {
     let peers = [peer(1, 1, 17), peer(2, 2, 33)];
     let url = |user| Nats.endpoints(&name("bus"), &spec(NATS), &peers, &BTreeMap::new(), user);
     assert_eq!(
@@ -237,7 +237,7 @@ fn of_two_that_lost_their_data_none_is_replaced_before_the_third_is_there() {
 
 /// Otherwise each would block the other's replacement forever.
 #[test]
-fn two_that_are_gone_for_good_are_replaced_while_a_majority_serves() {
+fn two_lost_servers_are_replaced_while_there_is_a_quorum() {
     let (bus, spec) = (name("bus"), spec(NATS));
     let may_replace = |servers: u32| {
         let mut members: Vec<_> = (1..=servers).map(|slot| member(slot, "follower", true)).collect();

@@ -117,8 +117,8 @@ impl Kind for Pgbouncer {
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
-        problems.extend(parts::judge_resources(spec, 32 * parts::MIB));
-        problems.extend(parts::refuse_alone(
+        problems.extend(parts::validate_resources(spec, 32 * parts::MIB));
+        problems.extend(parts::refuse_standalone(
             name,
             platform,
             "pgbouncer",

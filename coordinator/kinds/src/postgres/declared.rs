@@ -11,7 +11,7 @@ use muster_model::plan::{Act, Ask, ProbeSpec, TaskKind};
 use muster_model::spec::ServiceSpec;
 use muster_model::view::{Health, HealthWord};
 use muster_state::model::observed::Observed;
-use muster_state::model::procedure::{OPERATORS_WORD, Procedure};
+use muster_state::model::procedure::{OPERATOR_CONFIRMATION, Procedure};
 use muster_state::state::command::TaskDraft;
 
 use super::defaults_1;
@@ -126,14 +126,14 @@ pub fn proceed(
     }
     match (report(service), answers.last()) {
         (Some(Report::Done), _) => ProcedureStep::Done(done()),
-        (Some(Report::Refused(leader, _)), Some((label, _))) if label == OPERATORS_WORD => {
+        (Some(Report::Refused(leader, _)), Some((label, _))) if label == OPERATOR_CONFIRMATION => {
             let argv = scripts::COMMAND.into_iter().chain(["--strict"]).map(str::to_owned).collect();
             let what = TaskKind::Act { act: Act::Exec { argv } };
             let task =
                 TaskDraft { member: leader.member, guard: None, what, timeout_ms: render::CONVERGE_MS };
             ProcedureStep::Task { label: "retry".to_owned(), status: pending(), task: Box::new(task) }
         }
-        (_, Some((label, TaskOutcome::Done { .. }))) if label != OPERATORS_WORD => {
+        (_, Some((label, TaskOutcome::Done { .. }))) if label != OPERATOR_CONFIRMATION => {
             ProcedureStep::Done(done())
         }
         (Some(Report::Refused(_, error)), _) => ProcedureStep::NeedsOperator {

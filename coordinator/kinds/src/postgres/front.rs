@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::defaults_1;
 use super::settings::Settings;
 use super::{PORT, READ_PORT, REST_PORT, WRITE_PORT};
-use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Role, Server, Vital};
+use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Role, Server, WriteCheck};
 use crate::kind::{Peer, parts};
 
 /// Patroni answers 503 both for a replica that lags and for one that was promoted. Only the latter is a refusal.
@@ -65,7 +65,7 @@ pub fn front(name: &Name, _spec: &ServiceSpec, settings: &Settings, members: &[P
     }
     Front {
         listeners,
-        vital: Some(Vital { listener: "write", stands: "leader", fails: "no leader" }),
+        vital: Some(WriteCheck { listener: "write", stands: "leader", fails: "no leader" }),
         holds: false,
         metrics: settings.metrics.is_some(),
         defaults: settings.defaults,

@@ -109,7 +109,7 @@ impl Kind for Postgres {
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let (settings, mut problems) = Settings::read(spec, Some(platform));
         problems.extend(backup::problems(spec, &settings));
-        problems.extend(parts::judge_resources(spec, 256 * parts::MIB));
+        problems.extend(parts::validate_resources(spec, 256 * parts::MIB));
         problems.extend(settings::validate_name(name));
         problems.extend(clone::validate(name, spec, platform));
         problems
@@ -337,8 +337,8 @@ impl Configurable for Postgres {
         let (old, new) = (Settings::of(old), Settings::of(new));
         logical::may_become(old, new)?;
         databases::may_become(old, new)?;
-        super::etcd::LINE.judge("etcd_image", &old.etcd_image, &new.etcd_image)?;
-        LINE.judge("image", &old.engine.image, &new.engine.image)
+        super::etcd::LINE.check_images("etcd_image", &old.etcd_image, &new.etcd_image)?;
+        LINE.check_images("image", &old.engine.image, &new.engine.image)
     }
 
     fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {

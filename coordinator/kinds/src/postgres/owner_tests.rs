@@ -3,7 +3,7 @@
 use muster_model::observed::TaskOutcome;
 use muster_model::spec::ServiceSpec;
 use muster_model::view::HealthWord;
-use muster_state::model::procedure::OPERATORS_WORD;
+use muster_state::model::procedure::OPERATOR_CONFIRMATION;
 use serde_json::{Value, json};
 
 use super::settings::Settings;
@@ -181,7 +181,7 @@ fn what_the_server_refuses_degrades_the_service_and_pauses_once() {
         panic!()
     };
     assert!(reason.to_string().contains("is not available"), "{reason}");
-    let resumed = [(OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: String::new() })];
+    let resumed = [(OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: String::new() })];
     assert!(matches!(Postgres.proceed(&it, &procedure, &resumed), ProcedureStep::Task { .. }));
     it.revision.0 += 1;
     assert!(matches!(Postgres.proceed(&it, &procedure, &[]), ProcedureStep::Done(_)));

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::observe::SYNC_STANDBY;
 use super::settings::Settings;
 use super::{REST_PORT, decide, reason, render};
-use crate::kind::lost_members::Rest;
+use crate::kind::lost_members::MemberLoss;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
 pub const TAKEOVER: &str = "takeover";
@@ -28,29 +28,29 @@ const PROMOTE_MS: u64 = 45_000;
 
 /// The remaining members, if Patroni cannot promote any: all are replicas, and none is known to have every acknowledged
 /// write.
-fn survivors<'a>(service: &'a ServiceFacts<'_>) -> Option<Rest<'a>> {
-    let rest = Rest::of(service.members.iter())?;
+fn survivors<'a>(service: &'a ServiceFacts<'_>) -> Option<MemberLoss<'a>> {
+    let loss = MemberLoss::of(service.members.iter())?;
     // A streaming replica has a primary, even if the coordinators cannot reach it.
     let orphaned = |m: &MemberFacts| {
         let runs = m.seen.as_ref().is_some_and(|seen| seen.running && seen.role.is_some() && !seen.ready);
         runs && !parts::has_role(m, SYNC_STANDBY)
     };
-    let all_orphaned = !rest.left.is_empty() && rest.left.iter().all(|m| orphaned(m));
-    (service.formed && all_orphaned && decide::leader(service).is_none()).then_some(rest)
+    let all_orphaned = !loss.left.is_empty() && loss.left.iter().all(|m| orphaned(m));
+    (service.formed && all_orphaned && decide::leader(service).is_none()).then_some(loss)
 }
 
 /// Whether the replicas of an asynchronous service wait for their primary after a full outage (`launcher/main.py`).
-fn awaits_primary(service: &ServiceFacts<'_>, rest: &Rest<'_>) -> bool {
+fn awaits_primary(service: &ServiceFacts<'_>, loss: &MemberLoss<'_>) -> bool {
     !Settings::of(service.spec).synchronous
-        && rest.gone.iter().any(|member| member.awaited_until.is_some_and(|until| service.now < until))
+        && loss.gone.iter().any(|member| member.awaited_until.is_some_and(|until| service.now < until))
 }
 
 /// Due if etcd is available and no member has taken the leader lock within the grace period, or will in the next minutes.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
-    let rest = survivors(service)?;
+    let loss = survivors(service)?;
     let locks = service.children.get(&parts::known_name("etcd"))?;
     let locks = locks.members.iter().filter(|member| parts::is_ready(member)).map(|m| m.seen_since).min()?;
-    (awaits_primary(service, &rest) || service.now.since(rest.since()?.max(locks)) >= ELECTION_GRACE).then(
+    (awaits_primary(service, &loss) || service.now.since(loss.since()?.max(locks)) >= ELECTION_GRACE).then(
         || Procedure {
             name: TAKEOVER.to_owned(),
             why: format!("{} has no primary", service.name),
@@ -69,21 +69,21 @@ pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) ->
     if let Some((_, TaskOutcome::Done { .. })) = tried {
         return ProcedureStep::Wait(reason::awaiting_promotion());
     }
-    let Some(rest) = survivors(service) else {
+    let Some(loss) = survivors(service) else {
         return ProcedureStep::Done(reason::member_returned());
     };
-    if let Some(unasked) = rest.left.iter().find(|member| wal_position(member, answers).is_none()) {
+    if let Some(unasked) = loss.left.iter().find(|member| wal_position(member, answers).is_none()) {
         let what = TaskKind::Act { act: Act::Http(parts::http("GET", REST_PORT, "/patroni")) };
         let status = reason::reading_wal_position(service.name, unasked.slot);
-        return match count(answers, POSITION) < TRIES_MAX * rest.left.len() {
+        return match count(answers, POSITION) < TRIES_MAX * loss.left.len() {
             true => task(POSITION, status, unasked, None, what, QUERY_MS),
             false => ProcedureStep::Failed(reason::wal_position_unknown(service.name, unasked.slot)),
         };
     }
     let best =
-        rest.left.iter().max_by_key(|member| (wal_position(member, answers), std::cmp::Reverse(member.slot)));
+        loss.left.iter().max_by_key(|member| (wal_position(member, answers), std::cmp::Reverse(member.slot)));
     let Some(best) = best else { return ProcedureStep::Done(reason::no_replica_left()) };
-    let question = question(service, best, &rest);
+    let question = question(service, best, &loss);
     if !question.is_answered(answers) {
         return question;
     }
@@ -110,19 +110,19 @@ fn wal_position(member: &MemberFacts, answers: &[(String, TaskOutcome)]) -> Opti
     at("received_location").max(at("replayed_location"))
 }
 
-fn question(service: &ServiceFacts<'_>, best: &MemberFacts, rest: &Rest<'_>) -> ProcedureStep {
-    let otherwise = match awaits_primary(service, rest) {
+fn question(service: &ServiceFacts<'_>, best: &MemberFacts, loss: &MemberLoss<'_>) -> ProcedureStep {
+    let otherwise = match awaits_primary(service, loss) {
         true => {
             format!("; without a confirmation, the replicas wait for up to {OUTAGE_WAIT} after their start")
         }
         false => String::new(),
     };
     ProcedureStep::NeedsOperator {
-        reason: reason::confirm_failover(&rest.fate(service.name)),
+        reason: reason::confirm_failover(&loss.describe(service.name)),
         remedy: format!(
             "{}, and the service recovers automatically; confirm only if those members are permanently lost: {}/{} on \
              {} is then promoted, and writes that only they had are lost{otherwise}",
-            rest.way_back(),
+            loss.recovery_hint(),
             service.name,
             best.slot,
             best.host_name
@@ -165,7 +165,7 @@ fn task(
 #[cfg(test)]
 mod tests {
     use muster_model::time::Timestamp;
-    use muster_state::model::procedure::OPERATORS_WORD;
+    use muster_state::model::procedure::OPERATOR_CONFIRMATION;
 
     use super::super::Postgres;
     use super::super::tests::{parts as names, service, trio};
@@ -226,7 +226,7 @@ mod tests {
             panic!("{question:?}")
         };
         assert!(remedy.contains("it/4 on host-3 is then promoted"), "{remedy}");
-        answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
+        answers.push((OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
         let ProcedureStep::Task { label, task, .. } = step(&members, &answers) else {
             panic!("nobody leads")
         };

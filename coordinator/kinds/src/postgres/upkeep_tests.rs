@@ -53,7 +53,7 @@ fn with_pending_restarts(answers: [&str; 3]) -> Vec<MemberFacts> {
 }
 
 #[test]
-fn a_lower_value_begins_at_the_leader_and_a_higher_one_at_the_replicas() {
+fn a_lower_value_starts_at_the_primary_and_a_higher_one_at_the_replicas() {
     let parts = parts();
     let both = |it: &ServiceFacts<'_>| (lower::due(it).is_some(), Postgres.asks_for_restart(it));
     let next = |answers: [&str; 3]| both(&service(&parts, with_pending_restarts(answers)));

@@ -7,7 +7,7 @@ use muster_model::spec::ServiceSpec;
 use super::defaults_1;
 use super::settings::{Mode, Settings};
 use super::{PORT, TLS_PORT, render};
-use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Role, Server, Vital};
+use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Role, Server, WriteCheck};
 use crate::kind::tls::Tls;
 use crate::kind::{Child, Peer, parts, publish};
 
@@ -75,7 +75,7 @@ pub fn front(name: &Name, settings: &Settings, members: &[Peer]) -> Front {
     let vital = if settings.tls == Tls::Required { "write-tls" } else { "write" };
     Front {
         listeners,
-        vital: Some(Vital { listener: vital, stands: "master", fails: "no master" }),
+        vital: Some(WriteCheck { listener: vital, stands: "master", fails: "no master" }),
         holds: false,
         metrics: settings.metrics.is_some(),
         defaults: settings.defaults,

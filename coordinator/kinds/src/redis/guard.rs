@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_cluster_another_member_of_the_shard_must_lead() {
+    fn in_a_cluster_another_member_of_the_shard_must_be_primary() {
         let json = r#"{"kind":"redis","network":"dbnet"}"#;
         let peers =
             [(11, 17), (12, 33), (21, 49), (22, 18)].map(|(slot, last)| peer(slot, slot.into(), last));

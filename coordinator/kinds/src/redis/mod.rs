@@ -15,8 +15,8 @@ mod front;
 mod grow;
 mod guard;
 mod master;
-mod mend;
 mod metrics;
+mod migration_repair;
 #[cfg(test)]
 mod modes_tests;
 mod monitor;
@@ -104,7 +104,7 @@ impl Kind for Redis {
 
     fn validate(&self, _name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let (settings, mut problems) = Settings::read(spec, Some(platform));
-        problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
+        problems.extend(parts::validate_resources(spec, 64 * parts::MIB));
         if let Some(size) = settings.maxmemory.filter(|size| size.0 < MAXMEMORY_MIN) {
             let message = format!("{size} is too small to hold any data, and 0 would disable the limit");
             let help = "use a size such as 256MiB; a number without a unit means bytes";
@@ -322,7 +322,7 @@ impl Configurable for Redis {
                 format!("`{name}` cannot have fewer databases: its servers would not load their data");
             return Err(Problem::new("parameters.databases", message, MIGRATE_INSTEAD));
         }
-        LINE.judge("image", &present.engine.image, &written.engine.image)
+        LINE.check_images("image", &present.engine.image, &written.engine.image)
     }
 
     fn scaled(&self, spec: &ServiceSpec, count: u32) -> Result<(&'static str, Value), Reason> {

@@ -16,7 +16,7 @@ use super::cluster::{self, HASH_SLOTS, Node, empty_master, initial_primary, mast
 use super::need::{Need, Step, commands};
 use super::reason::{self, slot_name, slot_names};
 use super::settings::{Mode, Settings};
-use super::{PORT, decide, grow, master, mend, render, succession, takeover};
+use super::{PORT, decide, grow, master, migration_repair, render, succession, takeover};
 use crate::kind::{ProcedureStep, ServiceFacts, growth, parts};
 
 /// The procedure that spreads the primaries across hosts.
@@ -125,7 +125,7 @@ fn need(service: &ServiceFacts<'_>, settings: &Settings, answers: &[(String, Tas
             .or_else(|| takeover::need(service, settings, &nodes, answers));
     }
     takeover::need(service, settings, &nodes, answers)
-        .or_else(|| mend::need(service, settings, &nodes))
+        .or_else(|| migration_repair::need(service, settings, &nodes))
         .or_else(|| meet(service, &nodes, "join"))
         .or_else(|| follow(service, &nodes, "join"))
         .or_else(|| record_node_ids(service, &nodes))

@@ -221,10 +221,10 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
         };
         if let Some(cause) = cause {
             stop(&master.host, &why(&cause), false);
-            result.needs_word.insert(master.host.clone());
+            result.needs_confirmation.insert(master.host.clone());
         } else if settings.min_replicas == 0 {
             result
-                .needs_word_with_clients
+                .needs_confirmation_with_clients
                 .insert(master.host.clone(), why(" and a client, and `min_replicas` is 0"));
         }
     }

@@ -9,7 +9,7 @@ use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::HealthWord;
 use muster_state::model::observed::Observed;
-use muster_state::model::procedure::{OPERATORS_WORD, Procedure};
+use muster_state::model::procedure::{OPERATOR_CONFIRMATION, Procedure};
 use serde_json::{Value, json};
 
 use super::observe::{FULL, interpret};
@@ -231,7 +231,7 @@ fn confirmation(facts: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> 
     let ProcedureStep::NeedsOperator { reason, .. } = step(facts, answers) else {
         panic!("{:?}", step(facts, answers))
     };
-    (OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() })
+    (OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: reason.identity() })
 }
 
 #[test]
@@ -433,7 +433,7 @@ fn failover_from_an_unreachable_host_requires_confirmation() {
         );
         assert_eq!(step(facts, &[confirmation(facts, &[]), told(facts)]), recorded("5 2"));
         let of_something_else =
-            (OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: "no space".to_owned() });
+            (OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: "no space".to_owned() });
         assert!(matches!(
             step(facts, &[of_something_else, told(facts)]),
             ProcedureStep::NeedsOperator { .. }
@@ -577,7 +577,7 @@ fn outdated_data_is_not_promoted_while_a_member_is_about_to_report() {
         let asked = next(host_down(node(2, 1, "6 1")), &answers);
         let ProcedureStep::NeedsOperator { reason, .. } = asked else { panic!("{asked:?}") };
         assert_eq!(reason, question);
-        answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
+        answers.push((OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
     }
     let mut is_loading = node(2, 0, "6 1");
     let reported = &mut is_loading.seen.as_mut().expect("it runs").facts;
@@ -653,7 +653,7 @@ fn a_replica_that_heard_nothing_for_more_than_five_seconds_has_not_caught_up() {
 }
 
 #[test]
-fn a_replica_without_a_link_says_whether_it_was_told_whom_to_follow() {
+fn a_disconnected_replica_reports_whether_it_has_a_primary_configured() {
     let detail = |master: &str| {
         let info = [("role", "slave"), ("master_host", master), ("master_link_status", "down")];
         seen(&info, &json!("4 1"), &json!({"error": "READONLY"})).detail
@@ -690,14 +690,14 @@ fn unready_proxies_lower_the_health() {
 }
 
 #[test]
-fn nobody_reads_once_the_host_of_the_last_proxy_is_lost() {
+fn reads_stop_with_the_host_of_the_last_proxy() {
     let stops = |serve| behind(serve, |facts| Redis.survivability(facts).stops_reads.len());
     assert_eq!((stops([true, true]), stops([true, false])), (0, 1));
 }
 
 /// Its data is destroyed before the service is recorded as formed.
 #[test]
-fn a_first_master_that_lost_its_data_does_not_lead_once_others_have_it() {
+fn an_emptied_first_primary_is_not_promoted_once_others_have_data() {
     let (service, spec) = (name("cache"), spec(SPEC));
     let records = BTreeMap::from([("master".to_owned(), "1 1".to_owned())]);
     let members = vec![node(1, 0, ""), node(2, 1, "1 1"), node(3, 1, "1 1")];

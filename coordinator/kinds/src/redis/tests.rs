@@ -9,7 +9,7 @@ use muster_model::spec::ServiceSpec;
 use muster_model::time::Timestamp;
 use muster_model::view::HealthWord;
 use muster_state::model::observed::Observed;
-use muster_state::model::procedure::OPERATORS_WORD;
+use muster_state::model::procedure::OPERATOR_CONFIRMATION;
 use serde_json::{Value, json};
 
 use super::settings::Settings;
@@ -610,7 +610,7 @@ fn a_takeover_without_an_election_requires_confirmation() {
     );
     assert!(remedy.contains("TAKEOVER"), "{remedy}");
     let reported =
-        |what: &str| vec![(OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: what.to_owned() })];
+        |what: &str| vec![(OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: what.to_owned() })];
     let other = repaired(orphaned(0), &reported("something else"));
     assert!(matches!(other, ProcedureStep::NeedsOperator { .. }), "{other:?}");
     let step = repaired(orphaned(0), &reported(&reason.identity()));
@@ -621,7 +621,7 @@ fn a_takeover_without_an_election_requires_confirmation() {
 }
 
 #[test]
-fn a_master_that_could_come_back_is_not_asked_about() {
+fn a_primary_that_may_return_needs_no_confirmation() {
     let is_asked =
         |members: Vec<MemberFacts>| matches!(repaired(members, &[]), ProcedureStep::NeedsOperator { .. });
     let mut brief = orphaned(0);

@@ -150,7 +150,7 @@ impl Kind for Copier {
     }
 
     fn validate(&self, name: &Name, _spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
-        parts::refuse_alone(name, platform, KIND, "set `copy_from:` in a service of kind `s3` instead")
+        parts::refuse_standalone(name, platform, KIND, "set `copy_from:` in a service of kind `s3` instead")
     }
 
     fn layout(&self, _name: &Name, spec: &ServiceSpec) -> Layout {

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::observed::TaskOutcome;
-use muster_model::plan::{Act, S3User, S3What, TaskKind, hash_of, next_secret};
+use muster_model::plan::{Act, S3Operation, S3User, TaskKind, hash_of, next_secret};
 use muster_model::reason::Reason;
-use muster_state::model::procedure::{OPERATORS_WORD, Procedure};
+use muster_state::model::procedure::{OPERATOR_CONFIRMATION, Procedure};
 use muster_state::state::RECORD_LEN_MAX;
 use muster_state::state::command::TaskDraft;
 use serde_json::Value;
@@ -55,17 +55,21 @@ const TIMEOUT_MS: u64 = 10_000;
 struct Call {
     label: String,
     status: Reason,
-    what: S3What,
+    what: S3Operation,
 }
 
 fn put(label: String, status: Reason, path: String, body: String) -> Call {
-    Call { label, status, what: S3What::Request { method: "PUT".to_owned(), path, body } }
+    Call { label, status, what: S3Operation::Request { method: "PUT".to_owned(), path, body } }
 }
 
 fn remove_user(label: String, user: &str) -> Call {
     let path = format!("/minio/admin/v3/remove-user?accessKey={user}");
     let status = reason::removing_user(user);
-    Call { label, status, what: S3What::Request { method: "DELETE".to_owned(), path, body: String::new() } }
+    Call {
+        label,
+        status,
+        what: S3Operation::Request { method: "DELETE".to_owned(), path, body: String::new() },
+    }
 }
 
 /// The hash of the spec's buckets, policies and users.
@@ -148,7 +152,7 @@ fn calls(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Call> {
     calls.push(Call {
         label: USERS.to_owned(),
         status: reason::applying_users(),
-        what: S3What::ImportUsers(users),
+        what: S3Operation::ImportUsers(users),
     });
     let (known, named) = (recorded_names(service, USERS), user_names(settings));
     calls.extend(known.difference(&named).map(|gone| remove_user(format!("{REMOVE_USER}{gone}"), gone)));
@@ -223,7 +227,7 @@ fn reconcile_public(
         known.remove(bucket);
         return Some(remember(&known));
     }
-    let what = S3What::Request {
+    let what = S3Operation::Request {
         method: "DELETE".to_owned(),
         path: format!("/{bucket}?policy="),
         body: String::new(),
@@ -255,7 +259,7 @@ pub fn proceed(
     let mut at = 0;
     // When an operator resumes the operation, all calls are repeated.
     let is_call = |label: &str| {
-        label != OPERATORS_WORD && !label.starts_with(REMOVE_USER_FIRST) && !label.starts_with(PRIVATE)
+        label != OPERATOR_CONFIRMATION && !label.starts_with(REMOVE_USER_FIRST) && !label.starts_with(PRIVATE)
     };
     if let Some((label, outcome)) = answers.last().filter(|(label, _)| is_call(label)) {
         let last = match calls.iter().position(|call| call.label == *label) {
@@ -325,7 +329,7 @@ pub fn introduce(
     let task = through.map(|through| TaskDraft {
         member: through.member,
         guard: None,
-        what: TaskKind::Act { act: Act::S3(signed(service.name, S3What::ImportUsers(users))) },
+        what: TaskKind::Act { act: Act::S3(signed(service.name, S3Operation::ImportUsers(users))) },
         timeout_ms: TIMEOUT_MS,
     });
     task.map(|task| ("the users get their new keys".to_owned(), task)).into_iter().collect()

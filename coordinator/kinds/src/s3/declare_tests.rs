@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use muster_model::observed::TaskOutcome;
-use muster_model::plan::{Act, S3What, TaskKind};
+use muster_model::plan::{Act, S3Operation, TaskKind};
 use muster_model::spec::ServiceSpec;
-use muster_state::model::procedure::OPERATORS_WORD;
+use muster_state::model::procedure::OPERATOR_CONFIRMATION;
 use muster_state::state::RECORD_LEN_MAX;
 use serde_json::{Value, json};
 
@@ -258,7 +258,7 @@ fn the_result_of_an_obsolete_call_does_not_mark_the_spec_as_applied() {
 /// The confirmation's label must not be mistaken for a call of an earlier spec, which would end the run.
 #[test]
 fn resuming_repeats_all_calls() {
-    let step = declares_after(OPERATORS_WORD);
+    let step = declares_after(OPERATOR_CONFIRMATION);
     assert!(matches!(&step, ProcedureStep::Task { label, .. } if label == "bucket app"), "{step:?}");
 }
 
@@ -288,7 +288,7 @@ fn a_policy_reaches_the_server_as_it_was_written() {
         let step = declare::proceed(&facts, settings, &started, &answers);
         let ProcedureStep::Task { task, .. } = &step else { panic!("{step:?}") };
         let TaskKind::Act { act: Act::S3(ask) } = &task.what else { panic!("{task:?}") };
-        let S3What::Request { body, .. } = &ask.what else { panic!("{ask:?}") };
+        let S3Operation::Request { body, .. } = &ask.what else { panic!("{ask:?}") };
         assert_eq!(serde_json::from_str::<Value>(body).unwrap(), document);
     }
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::defaults_1;
 use super::settings::Settings;
 use super::{CONSOLE_PORT, CONSOLE_TLS_PORT, PORT, TLS_PORT, capacity, metrics};
-use crate::kind::front::{self, Check, Front, Listener, Mode, Port, Role, Server, Vital, hold};
+use crate::kind::front::{self, Check, Front, Listener, Mode, Port, Role, Server, WriteCheck, hold};
 use crate::kind::tls::Tls;
 use crate::kind::{Child, Peer, parts};
 
@@ -66,7 +66,7 @@ pub fn front(name: &Name, spec: &ServiceSpec, members: &[Peer]) -> Front {
         let quorum = quorum(&objects);
         vec![uploads, unqueued, queued(objects, share(others)), console, quorum]
     };
-    let vital = Vital { listener: LISTENER, stands: "servers", fails: "no server" };
+    let vital = WriteCheck { listener: LISTENER, stands: "servers", fails: "no server" };
     Front {
         listeners,
         vital: Some(vital),

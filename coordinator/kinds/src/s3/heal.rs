@@ -4,7 +4,7 @@
 
 use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
-use muster_model::plan::{Act, S3What, TaskKind};
+use muster_model::plan::{Act, S3Operation, TaskKind};
 use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_state::model::procedure::Procedure;
@@ -230,7 +230,7 @@ fn task(
     timeout_ms: u64,
 ) -> ProcedureStep {
     let Some(executor) = executor(service) else { return ProcedureStep::Wait(reason::no_ready_member()) };
-    let what = S3What::Heal { token: token.map(str::to_owned), except: BUCKET.to_owned() };
+    let what = S3Operation::Heal { token: token.map(str::to_owned), except: BUCKET.to_owned() };
     let what = TaskKind::Act { act: Act::S3(signed(service.name, what)) };
     let task = TaskDraft { member: executor.member, guard: None, what, timeout_ms };
     ProcedureStep::Task { label, status, task: Box::new(task) }

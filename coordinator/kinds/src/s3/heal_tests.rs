@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use muster_model::observed::TaskOutcome;
-use muster_model::plan::{Act, S3What, TaskKind};
+use muster_model::plan::{Act, S3Operation, TaskKind};
 use muster_model::time::Timestamp;
 use muster_model::view::HealthWord;
-use muster_state::model::procedure::OPERATORS_WORD;
+use muster_state::model::procedure::OPERATOR_CONFIRMATION;
 
 use super::tests::{THREE, trio};
 use super::{S3, heal, reason};
@@ -144,7 +144,7 @@ fn next_task(answers: &[(String, TaskOutcome)], now: u64) -> (String, Option<Str
         panic!("{:?}", step(answers, now))
     };
     let TaskKind::Act { act: Act::S3(ask) } = task.what else { panic!("{label}") };
-    let S3What::Heal { token, .. } = ask.what else { panic!("{label}") };
+    let S3Operation::Heal { token, .. } = ask.what else { panic!("{label}") };
     (label, token)
 }
 
@@ -207,7 +207,7 @@ fn abandoning_objects_that_need_a_missing_drive_needs_confirmation() {
     };
     assert_eq!(reason, reason::heal_incomplete(3, "photos/a b"));
     // Only the confirmation is kept, and it applies only if the same failure recurs.
-    let word = (OPERATORS_WORD.to_owned(), done(&reason.identity()));
+    let word = (OPERATOR_CONFIRMATION.to_owned(), done(&reason.identity()));
     let (start, _) = next_task(std::slice::from_ref(&word), 500_000);
     let last = (
         format!("{}500000 t 2 photos/a b", heal::POLL),

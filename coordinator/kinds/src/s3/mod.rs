@@ -109,7 +109,7 @@ impl Kind for S3 {
         if problems.is_empty() {
             problems = copy::validate(name, &settings, platform);
         }
-        problems.extend(parts::judge_resources(spec, 512 * parts::MIB));
+        problems.extend(parts::validate_resources(spec, 512 * parts::MIB));
         problems.extend((name.as_str().len() > SERVICE_NAME_MAX).then(|| Problem {
             path: String::new(),
             message: format!("the name of an s3 service cannot exceed {SERVICE_NAME_MAX} characters"),

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use muster_model::ids::Name;
 use muster_model::network::Audience;
 use muster_model::plan::{
-    Ask, FileSpec, Guard, HttpAsk, Limits, OnChange, Predicate, Probe, Rendered, S3Ask, S3What, StopSpec,
-    UserIds, VolumeSpec,
+    Ask, FileSpec, Guard, HttpAsk, Limits, OnChange, Predicate, Probe, Rendered, S3Ask, S3Operation,
+    StopSpec, UserIds, VolumeSpec,
 };
 use muster_model::spec::ServiceSpec;
 
@@ -40,7 +40,7 @@ pub fn secret(service: &Name, what: &str) -> String {
 }
 
 /// A request signed with the root credentials.
-pub fn signed(service: &Name, what: S3What) -> S3Ask {
+pub fn signed(service: &Name, what: S3Operation) -> S3Ask {
     S3Ask { port: PORT, user: ROOT.to_owned(), secret: Some(secret(service, "root")), what }
 }
 
@@ -87,14 +87,14 @@ pub fn render(context: &RenderContext<'_>) -> Rendered {
         probes: vec![
             parts::probe("live", 1_000, 1_000, get(PORT, "/minio/health/live")),
             parts::probe("gate", 1_000, 1_000, get(GATE_PORT, "/ready")),
-            parts::probe("canary", 2_000, 4_000, ask(S3What::Canary { bucket: BUCKET.to_owned() })),
+            parts::probe("canary", 2_000, 4_000, ask(S3Operation::Canary { bucket: BUCKET.to_owned() })),
             parts::probe("spare", 2_000, 3_000, get(PORT, MAINTENANCE_CHECK)),
-            parts::probe("status", 3_000, INFO_MS, ask(S3What::Status)),
+            parts::probe("status", 3_000, INFO_MS, ask(S3Operation::Status)),
             parts::probe("known", 60_000, 3_000, default_login()),
         ],
         actions: BTreeMap::new(),
         release: None,
-        system_id: Some(Probe { timeout_ms: INFO_MS, ask: ask(S3What::DeploymentId) }),
+        system_id: Some(Probe { timeout_ms: INFO_MS, ask: ask(S3Operation::DeploymentId) }),
         options: Default::default(),
     }
 }
@@ -116,7 +116,7 @@ fn get(port: u16, path: &str) -> Ask {
 /// A request with the default credentials, which must fail. A server that cannot find its credential files
 /// would accept it.
 fn default_login() -> Ask {
-    let what = S3What::Request {
+    let what = S3Operation::Request {
         method: "GET".to_owned(),
         path: "/minio/admin/v3/info".to_owned(),
         body: String::new(),

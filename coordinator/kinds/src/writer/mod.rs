@@ -116,7 +116,7 @@ impl Kind for Writer {
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
-        problems.extend(parts::refuse_alone(
+        problems.extend(parts::refuse_standalone(
             name,
             platform,
             "writer",

@@ -148,7 +148,7 @@ pub fn planned_stop(state: &State, service: &Name, now: Timestamp) -> Option<Mem
     let run = state.backups.get(service)?.run.as_ref()?;
     let (pause, id) = run.pause.zip(run.runner.subject)?;
     let member = state.members.get(&id)?;
-    let is_back = member.obeys() && serves(state, member);
+    let is_back = member.is_observed_under_current_plan() && serves(state, member);
     let is_starting =
         pause.step == PauseStep::Resumed && !is_back && now.since(pause.since) < RESTART_PATIENCE;
     run.stopped_member().or_else(|| is_starting.then_some(id))

@@ -208,7 +208,11 @@ fn taken<'a>(request: &'a Request<'_>, id: &'a HostId) -> impl Iterator<Item = (
 }
 
 /// The sum of one resource limit over the host's members.
-fn promised(request: &Request<'_>, id: &HostId, amount: impl Fn(&muster_model::plan::Limits) -> u64) -> u64 {
+fn reserved_total(
+    request: &Request<'_>,
+    id: &HostId,
+    amount: impl Fn(&muster_model::plan::Limits) -> u64,
+) -> u64 {
     taken(request, id).map(|(_, layout)| amount(&layout.limits)).sum()
 }
 
@@ -223,7 +227,8 @@ fn memory(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusi
     let followers: u64 =
         follow.filter_map(|(name, row)| layout_of(name, row)).map(|it| it.limits.memory_bytes).sum();
     let wanted = request.layout.limits.memory_bytes.saturating_add(followers);
-    let free = has.saturating_sub(MEMORY_RESERVED).saturating_sub(promised(request, id, |l| l.memory_bytes));
+    let free =
+        has.saturating_sub(MEMORY_RESERVED).saturating_sub(reserved_total(request, id, |l| l.memory_bytes));
     pass_if(wanted <= free, || Exclusion::Memory { free: whole_mib(free), wanted: whole_mib(wanted) })
 }
 
@@ -233,7 +238,7 @@ const fn whole_mib(bytes: u64) -> u64 {
 
 fn cpu(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusion> {
     let has = host.facts.cpu_millis * CPU_OVERCOMMIT;
-    let used = promised(request, id, |l| u64::from(l.cpu_millis));
+    let used = reserved_total(request, id, |l| u64::from(l.cpu_millis));
     let wanted = u64::from(request.layout.limits.cpu_millis);
     // Docker refuses to create a container whose limit exceeds the number of cores.
     pass_if(wanted <= host.facts.cpu_millis, || Exclusion::TooFewCores {

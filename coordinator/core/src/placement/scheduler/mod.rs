@@ -71,7 +71,7 @@ impl std::fmt::Display for NoHost {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
     /// The member is a sidecar, and the member that it serves is on another host.
-    astray: bool,
+    away_from_owner: bool,
     /// It is a job, and would have to wait for the mesh of this host.
     without_mesh: bool,
     /// Members on this host that, like this one, should have a host of their own.
@@ -211,7 +211,7 @@ fn score(request: &Request<'_>, id: &HostId, host: &Host) -> Score {
     let empty = request.layout.indexes().into_iter().filter(|slot| !filled(slot));
     let fits = |slot: &u32| here.clone().all(|other| request.layout.may_share(*slot, other, false));
     Score {
-        astray: match policy_of(request.row).affinity {
+        away_from_owner: match policy_of(request.row).affinity {
             Affinity::Coordinator => request.state.coordinators.values().all(|name| *name != host.name),
             _ => beside(request.state, request.row, request.slot)
                 .or_else(|| single::server_host(request.state, request.row))

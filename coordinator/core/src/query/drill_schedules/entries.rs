@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::facts::drill_schedule::{WRITER_LEAD, document};
 use crate::kind::Problem;
 use crate::kinds::{schedule_problem, timezone_problem};
-use crate::model::drill::{DrillSpec, Hand};
+use crate::model::drill::{DrillSpec, Injector};
 
 /// Most scheduled drills in one spec.
 const DRILLS_MAX: usize = 100;
@@ -162,7 +162,7 @@ fn merged(mut fields: Fields, written: Fields) -> Fields {
 }
 
 fn limits(entry: &ScheduledDrill, drill: &DrillSpec) -> Option<Problem> {
-    if drill.by == Hand::Outside {
+    if drill.by == Injector::Outside {
         let help = "remove it, or run this drill with `muster drill run --fault-command`";
         return Some(Problem::new("by", "a scheduled drill cannot wait for a fault from outside", help));
     }

@@ -54,7 +54,7 @@ fn next(state: &State, name: &Name, now: Timestamp) -> Option<OperationKind> {
             None => Some(OperationKind::Replace { slot: *slot, confirm_lost: false }),
             Some(_) => role(state, name, *slot, now),
         };
-        wanted.filter(|wanted| !failed_lately(state, name, wanted, now))
+        wanted.filter(|wanted| !failed_recently(state, name, wanted, now))
     })
 }
 
@@ -126,7 +126,7 @@ pub fn stays(state: &State, name: &Name, slot: u32, host: &HostId, now: Timestam
     replace::refusal(state, name, slot, false, now)
 }
 
-pub fn failed_lately(state: &State, name: &Name, wanted: &OperationKind, now: Timestamp) -> bool {
+pub fn failed_recently(state: &State, name: &Name, wanted: &OperationKind, now: Timestamp) -> bool {
     recent_failure(state, name, wanted, now).is_some()
 }
 

@@ -71,7 +71,7 @@ fn moved(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<Oper
         };
         drain::role(state, name, *slot, now).or_else(goes)
     })?;
-    (!drain::failed_lately(state, name, &wanted, now)).then_some(wanted)
+    (!drain::failed_recently(state, name, &wanted, now)).then_some(wanted)
 }
 
 /// The service would stop without its members here, which have a standby or no data, and fit elsewhere.

@@ -10,7 +10,7 @@ use crate::state::{Phase, State};
 pub fn publish(state: &State) -> Vec<Command> {
     let plans = Plans::of(state);
     let mut commands = Vec::new();
-    for (id, host) in state.hosts.iter().filter(|(_, host)| host.is_attended()) {
+    for (id, host) in state.hosts.iter().filter(|(_, host)| host.receives_plans()) {
         let Some(hash) = plans.content_hash(id) else { continue };
         let left_out = |m: &&MemberId| {
             let phase = state.members.get(m).map(|row| &row.phase);

@@ -85,7 +85,7 @@ fn served_image(state: &State, name: &Name, service: &Service) -> Option<Act> {
 
 /// Whether the update is allowed but the reverse is not.
 fn is_one_way(line: &ReleaseLine, from: &str, to: &str) -> bool {
-    line.judge("image", from, to).is_ok() && line.judge("image", to, from).is_err()
+    line.check_images("image", from, to).is_ok() && line.check_images("image", to, from).is_err()
 }
 
 /// The member's image, if it is ready and its container matches its rendering.

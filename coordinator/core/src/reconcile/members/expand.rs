@@ -47,7 +47,7 @@ fn children(state: &State, owner: &Name, commands: &mut Vec<Command>) {
             Some(row) if jobs::policy(row).is_some() => {
                 jobs::source(state, owner, &child.role).map_or(child.spec, |(_, spec)| spec)
             }
-            Some(row) => as_it_may_be(state, &name, row, child.spec),
+            Some(row) => effective_spec(state, &name, row, child.spec),
             None => child.spec,
         });
         let acts = match row {
@@ -73,7 +73,7 @@ fn children(state: &State, owner: &Name, commands: &mut Vec<Command>) {
 }
 
 /// The child's spec as its owner generates it, except for an image or member count that cannot be rolled back.
-fn as_it_may_be(state: &State, name: &Name, part: &Service, mut written: ServiceSpec) -> ServiceSpec {
+fn effective_spec(state: &State, name: &Name, part: &Service, mut written: ServiceSpec) -> ServiceSpec {
     if let Some((image, _)) = kept_image(part, &written) {
         written.settings.insert("image".to_owned(), image.into());
     }
@@ -102,6 +102,6 @@ fn kept_members(
 pub fn kept_image<'a>(part: &'a Service, written: &ServiceSpec) -> Option<(&'a str, String)> {
     let served = part.records.get(SERVED_IMAGE)?;
     let image = written.settings.get("image")?.as_str()?;
-    let refused = policy_of(part).release_line?.judge("image", served, image).err()?;
+    let refused = policy_of(part).release_line?.check_images("image", served, image).err()?;
     Some((served.as_str(), refused.message))
 }

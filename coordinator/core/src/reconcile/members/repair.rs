@@ -12,19 +12,19 @@ use crate::state::command::{Act, Command};
 use crate::state::{Member, Service, State};
 
 /// The time within which a starting member normally serves.
-const PATIENCE: Millis = Millis::seconds(30);
+const STARTUP_GRACE: Millis = Millis::seconds(30);
 /// The time within which an exited container normally runs again.
-const RESTARTED: Millis = Millis::seconds(10);
+const RESTART_GRACE: Millis = Millis::seconds(10);
 
 /// At most one command per service.
-pub fn mend(state: &State, now: Timestamp) -> Vec<Command> {
+pub fn repair(state: &State, now: Timestamp) -> Vec<Command> {
     let free = |service: &Service| service.removing.is_none() && !service.is_held();
     let outdated = |name: &Name| state.members.of(name).any(|(_, row)| waits(row));
     let services = state.services.iter().filter(|(name, service)| free(service) && outdated(name));
     let services = services.filter(|(name, _)| !settings::are_held(state, name));
     services
         .filter_map(|(name, service)| {
-            let acts = of_a_part(state, name, service, now);
+            let acts = of_a_child(state, name, service, now);
             fenced(state, name, acts.or_else(|| of_a_new_service(state, name, service, now))?)
         })
         .collect()
@@ -36,7 +36,7 @@ fn waits(row: &Member) -> bool {
 }
 
 /// Updates the only member of a stateless child service once it has not served for a while.
-fn of_a_part(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Vec<Act>> {
+fn of_a_child(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Vec<Act>> {
     let layout = layout_of(name, service)?;
     let alone = service.parent.is_some() && layout.slots == 1 && !layout.has_data;
     let member = alone.then(|| stuck(state, name, now))??;
@@ -56,8 +56,8 @@ fn of_a_new_service(state: &State, name: &Name, service: &Service, now: Timestam
     let fails = |member: &MemberFacts| {
         let long = |span| now.since(member.seen_since) >= span;
         let failed = |seen: &Observed| match seen.running {
-            true => seen.role.is_none() && long(PATIENCE),
-            false => long(RESTARTED),
+            true => seen.role.is_none() && long(STARTUP_GRACE),
+            false => long(RESTART_GRACE),
         };
         member.missing || member.seen.as_ref().is_some_and(failed)
     };
@@ -71,7 +71,7 @@ fn stuck(state: &State, name: &Name, now: Timestamp) -> Option<MemberId> {
     let facts = service_facts(state, name, now)?;
     let member = facts.members.iter().find(|member| member.member == waiting)?;
     let fails = member.missing || member.seen.as_ref().is_some_and(|seen| !seen.ready);
-    (fails && now.since(member.seen_since) >= PATIENCE).then_some(waiting)
+    (fails && now.since(member.seen_since) >= STARTUP_GRACE).then_some(waiting)
 }
 
 #[cfg(test)]
@@ -93,8 +93,8 @@ mod tests {
                 let seen = row.observed.as_mut().unwrap();
                 (seen.running, seen.ready, seen.role) = (running, false, None);
             }
-            let due = |span: Millis| !mend(&world.state, world.now.after(span)).is_empty();
-            [Millis(RESTARTED.0 - 1), RESTARTED, Millis(PATIENCE.0 - 1), PATIENCE].map(due)
+            let due = |span: Millis| !repair(&world.state, world.now.after(span)).is_empty();
+            [Millis(RESTART_GRACE.0 - 1), RESTART_GRACE, Millis(STARTUP_GRACE.0 - 1), STARTUP_GRACE].map(due)
         };
         assert_eq!(changed(false), [false, true, true, true]);
         assert_eq!(changed(true), [false, false, false, true]);
@@ -109,12 +109,12 @@ mod tests {
         let id = world.state.members_of(&arbitrator)[&1].0;
         let row = world.state.members.get_mut(id).unwrap();
         row.pending = row.rendering.clone();
-        assert!(mend(&world.state, world.now.after(PATIENCE)).is_empty(), "its turn comes");
+        assert!(repair(&world.state, world.now.after(STARTUP_GRACE)).is_empty(), "its turn comes");
         let row = world.state.members.get_mut(id).unwrap();
         row.observed.as_mut().unwrap().ready = false;
         row.observed_at = world.now;
-        assert!(mend(&world.state, world.now).is_empty(), "it may only start");
-        let [command] = &mend(&world.state, world.now.after(PATIENCE))[..] else {
+        assert!(repair(&world.state, world.now).is_empty(), "it may only start");
+        let [command] = &repair(&world.state, world.now.after(STARTUP_GRACE))[..] else {
             panic!("it stays as it is")
         };
         world.command(command).unwrap();

@@ -16,7 +16,7 @@ use crate::placement::scheduler::{beside, choose};
 use crate::placement::single::server_host;
 use crate::plan::needs_secret_of;
 use crate::reconcile::fenced;
-use crate::reconcile::hosts::drain::failed_lately;
+use crate::reconcile::hosts::drain::failed_recently;
 use crate::reconcile::reason::{named_by_dns, no_other_host, unknown_kind};
 use crate::state::ChildOrder;
 use crate::state::command::{Act, Command, CommandKind, LogMeta};
@@ -31,12 +31,12 @@ const FAILOVER_FIRST: Millis = Millis::seconds(3);
 /// Returns at most one command per service.
 pub fn retire(state: &State, now: Timestamp) -> Vec<Command> {
     let mut commands = Vec::new();
-    let mut room = Room::default();
+    let mut capacity = Capacity::default();
     for (name, service) in &state.services {
-        let calm = brake(state).is_none() && state.holder(name).is_none();
+        let is_idle = brake(state).is_none() && state.holder(name).is_none();
         if service.removing.is_none()
-            && calm
-            && let Some(switch) = surplus_leads(state, name, service, now)
+            && is_idle
+            && let Some(switch) = surplus_switchover(state, name, service, now)
         {
             commands.push(switch);
             continue;
@@ -45,15 +45,15 @@ pub fn retire(state: &State, now: Timestamp) -> Vec<Command> {
             Some(removal) => removed(state, name, service, removal.destroy),
             None if jobs::policy(service).is_some() => Vec::new(),
             None if brake(state).is_some() => Vec::new(),
-            None if !calm => {
+            None if !is_idle => {
                 let is_free = |id, row: &Member| !is_deferred(state, service, id, row);
-                let act = lost(state, name, service, now, &mut room, is_free);
+                let act = lost(state, name, service, now, &mut capacity, is_free);
                 act.map(|act| undrain(state, name).chain([act]).collect()).unwrap_or_default()
             }
-            None => relieved(state, name, now)
+            None => retire_replaced(state, name, now)
                 .or_else(|| surplus(state, name, service, now))
-                .or_else(|| lost(state, name, service, now, &mut room, |_, _| true))
-                .or_else(|| astray(state, name, service))
+                .or_else(|| lost(state, name, service, now, &mut capacity, |_, _| true))
+                .or_else(|| misplaced_sidecar(state, name, service))
                 .into_iter()
                 .collect(),
         };
@@ -115,7 +115,7 @@ pub fn lost_with_data<'a>(
                 && !is_stopped_by(state, name, operation)
                 && brake(state).is_none()
         };
-        Some((name, lost(state, name, service, now, &mut Room::default(), waits)?))
+        Some((name, lost(state, name, service, now, &mut Capacity::default(), waits)?))
     })
 }
 
@@ -127,7 +127,7 @@ fn own_layout(service: &Service, member: &Member) -> Option<Layout> {
 }
 
 /// Whether some members of a service group are on unavailable hosts, and all others are ready.
-pub fn only_hosts_miss(state: &State, root: &Name) -> bool {
+pub fn only_hosts_are_down(state: &State, root: &Name) -> bool {
     let services = crate::facts::serving_family(state, root).filter(|(_, row)| jobs::policy(row).is_none());
     let members = services.flat_map(|(name, _)| state.members.of(name));
     let members = members.filter(|(_, row)| matches!(row.phase, Phase::Active | Phase::Incoming));
@@ -194,15 +194,15 @@ fn leaves_secrets(state: &State, name: &Name) -> bool {
 }
 
 /// Retires a replaced member once all slots are filled and have caught up. `traffic` retires those of a routed app.
-pub fn relieved(state: &State, name: &Name, now: Timestamp) -> Option<Act> {
+pub fn retire_replaced(state: &State, name: &Name, now: Timestamp) -> Option<Act> {
     state.members.of(name).find(|(_, member)| member.phase == Phase::Outgoing)?;
     state.services.get(name).filter(|service| !is_routed(service))?;
     let facts = service_facts(state, name, now)?;
     let outgoing = facts.outgoing.first()?;
-    let in_step =
+    let is_synced =
         |member: &MemberFacts| member.seen.as_ref().is_some_and(|seen| seen.ready && seen.caught_up);
-    let whole = facts.members.len() >= facts.slots as usize && facts.members.iter().all(in_step);
-    whole.then(|| Act::Retire {
+    let all_synced = facts.members.len() >= facts.slots as usize && facts.members.iter().all(is_synced);
+    all_synced.then(|| Act::Retire {
         member: outgoing.member,
         why: "it was replaced".to_owned(),
         destroy: false,
@@ -219,7 +219,7 @@ pub fn surplus_member(state: &State, name: &Name) -> Option<(u32, MemberId)> {
 }
 
 /// The status line of a surplus member, with the reason if it cannot be removed yet.
-pub fn surplus_waits(state: &State, name: &Name, now: Timestamp) -> Option<String> {
+pub fn surplus_status(state: &State, name: &Name, now: Timestamp) -> Option<String> {
     let (slot, member) = surplus_member(state, name)?;
     let facts = service_facts(state, name, now)?;
     let why = kind_of(state.services.get(name)?)?.may_retire(&facts, member).err();
@@ -247,7 +247,7 @@ pub fn why_surplus(name: &Name, service: &Service) -> Option<String> {
 }
 
 /// Starts a switchover to a remaining slot if the surplus member is a primary.
-fn surplus_leads(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Command> {
+fn surplus_switchover(state: &State, name: &Name, service: &Service, now: Timestamp) -> Option<Command> {
     let (slot, _) = surplus_member(state, name)?;
     let (facts, kind) = (service_facts(state, name, now)?, kind_of(service)?);
     if !kind.leads(&facts, slot) {
@@ -258,11 +258,11 @@ fn surplus_leads(state: &State, name: &Name, service: &Service, now: Timestamp) 
     let wanted = layout_of(name, service)?.indexes();
     let others = if several { Vec::new() } else { wanted.clone() };
     // Skip surplus candidates: promoting one gains nothing, and can leave a migrating Redis hash slot without an owner.
-    let mut heirs = kind.heir(&facts, slot).into_iter().chain(others).filter(|to| wanted.contains(to));
-    let heir = heirs.find(|to| kind.switchover(&facts, Some(*to)).is_ok())?;
+    let mut candidates = kind.heir(&facts, slot).into_iter().chain(others).filter(|to| wanted.contains(to));
+    let heir = candidates.find(|to| kind.switchover(&facts, Some(*to)).is_ok())?;
     let kind = OperationKind::Switchover { to: Some(heir) };
     // An immediate retry would lock the service again as soon as an operator cancels the switchover.
-    if failed_lately(state, name, &kind, now) {
+    if failed_recently(state, name, &kind, now) {
         return None;
     }
     let seen = Some(state.fence(name));
@@ -271,21 +271,21 @@ fn surplus_leads(state: &State, name: &Name, service: &Service, now: Timestamp) 
 
 /// A scratch copy of the state in which this pass's replacements are already placed, so that capacity is not counted twice.
 #[derive(Default)]
-struct Room(Option<State>);
+struct Capacity(Option<State>);
 
-impl Room {
+impl Capacity {
     /// Reserves capacity for the replacement of a member. Returns `false` if no host has any; the member must then be kept.
-    fn take(&mut self, state: &State, name: &Name, slot: u32, act: &Act, now: Timestamp) -> bool {
-        let room = self.0.get_or_insert_with(|| filled(state, now).unwrap_or_else(|| state.clone()));
-        let layout = room.services.get(name).and_then(|row| layout_of(name, row));
-        if layout.is_none_or(|layout| choose(room, name, &layout, slot).is_err()) {
+    fn reserve(&mut self, state: &State, name: &Name, slot: u32, act: &Act, now: Timestamp) -> bool {
+        let capacity = self.0.get_or_insert_with(|| filled(state, now).unwrap_or_else(|| state.clone()));
+        let layout = capacity.services.get(name).and_then(|row| layout_of(name, row));
+        if layout.is_none_or(|layout| choose(capacity, name, &layout, slot).is_err()) {
             return false;
         }
         let seen = LogIndex(u64::MAX);
         let what = CommandKind::Service { service: name.clone(), seen, acts: vec![act.clone()] };
-        let taken = apply(room, &Command::internal(what), LogMeta { index: state.index, at: now });
-        if let Some((after, _)) = taken.ok().and_then(|_| fill(room, name, now)) {
-            *room = after;
+        let taken = apply(capacity, &Command::internal(what), LogMeta { index: state.index, at: now });
+        if let Some((after, _)) = taken.ok().and_then(|_| fill(capacity, name, now)) {
+            *capacity = after;
         }
         true
     }
@@ -297,7 +297,7 @@ fn lost(
     name: &Name,
     service: &Service,
     now: Timestamp,
-    room: &mut Room,
+    capacity: &mut Capacity,
     is_free: impl Fn(MemberId, &Member) -> bool,
 ) -> Option<Act> {
     let members = state.members_of(name);
@@ -310,8 +310,8 @@ fn lost(
     })?;
     let why = format!("host {} is down, so it is being replaced", state.host_name(&row.host));
     // If only a newer revision is exclusive, the slot need not wait for this member to stop.
-    let act = give_up(service, *member, row, why, layout_of(name, service)?.exclusive);
-    room.take(state, name, *slot, &act, now).then_some(act)
+    let act = abandon_member(service, *member, row, why, layout_of(name, service)?.exclusive);
+    capacity.reserve(state, name, *slot, &act, now).then_some(act)
 }
 
 /// Whether a member has data, and the host of a peer may have failed too. That peer still appears ready.
@@ -321,7 +321,7 @@ fn may_be_last_copy(state: &State, service: &Service, member: &Member) -> bool {
 }
 
 /// The next step of abandoning a member to free its slot. If its kind requires it, it is fenced off before it is retired.
-pub fn give_up(service: &Service, member: MemberId, row: &Member, why: String, lost: bool) -> Act {
+pub fn abandon_member(service: &Service, member: MemberId, row: &Member, why: String, lost: bool) -> Act {
     let first = policy_of(service).fences_lost_members;
     match row.shut_out {
         None if first => Act::ShutOut { member },
@@ -331,7 +331,7 @@ pub fn give_up(service: &Service, member: MemberId, row: &Member, why: String, l
 
 /// Retires the first sidecar whose networks are outdated, or that could run on the host of the member that it serves but
 /// does not. Sidecars have no data and no dependents, so they can be placed again at any time.
-fn astray(state: &State, name: &Name, service: &Service) -> Option<Act> {
+fn misplaced_sidecar(state: &State, name: &Name, service: &Service) -> Option<Act> {
     (policy_of(service).sidecar && policy_of(service).affinity == Affinity::Near).then_some(())?;
     let layout = layout_of(name, service)?;
     let why = |slot: u32, row: &Member| {
@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_with_data_has_its_quarter_of_an_hour_although_the_next_leaders_clock_is_ahead() {
+    fn a_new_leaders_clock_does_not_shorten_replace_after() {
         let mut world = World::with_postgres();
         world.join(4);
         let service = name("pg-main");

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_long_served_nothing_is_started_anew_without_its_guard() {
+    fn a_member_long_out_of_service_restarts_without_its_guard() {
         let (mut world, member) = ended();
         let (service, kind) = (name("web"), OperationKind::Restart { slot: None });
         let what = CommandKind::StartOperation { service: service.clone(), kind, seen: None };

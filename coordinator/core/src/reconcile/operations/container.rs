@@ -21,7 +21,7 @@ pub fn stopping(turn: &Turn<'_>, member: &Member, since: Timestamp) -> Option<Re
 
 /// Why no observation is of the member's planned container.
 pub fn unreported(member: &Member) -> Reason {
-    match member.obeys() {
+    match member.is_observed_under_current_plan() {
         false => reason::container_not_reported(),
         true if has_old_container(member) => reason::container_not_stopped(),
         true => reason::container_being_created(),

@@ -18,7 +18,7 @@ use crate::facts::drill::{Aim, aim, fits, hosts, refusal};
 use crate::facts::{kind_of, service_facts};
 use crate::kind::{Kind, MemberFacts, ServiceFacts};
 use crate::model::drill::{
-    DrillProgress, DrillSpec, DrillStep, Fault, Hand, OtherService, WRITES_PER_SECOND_MIN,
+    DrillProgress, DrillSpec, DrillStep, Fault, Injector, OtherService, WRITES_PER_SECOND_MIN,
 };
 use crate::reconcile::operations::drill_report::report;
 use crate::state::command::{Act, Advance, TaskDraft};
@@ -323,7 +323,7 @@ impl Drill<'_> {
             ..self.progress.clone()
         };
         let (service, host) = (self.facts.name, &target.host_name);
-        if self.spec.by == Hand::Outside {
+        if self.spec.by == Injector::Outside {
             let status = reason::awaiting_fault(host, self.turn.id);
             return Ok(self.to(DrillStep::AwaitFault, OUTSIDE_SPAN, status, progress));
         }

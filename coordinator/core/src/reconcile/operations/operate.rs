@@ -18,7 +18,7 @@ use crate::apply::apply;
 use crate::facts::{jobs, kind_of, prerequisites, service_facts, settings, soak};
 use crate::kind::parts::title;
 use crate::kind::reason::{host_down, host_in_maintenance, not_caught_up, not_ready, not_running};
-use crate::kind::{Kind, MemberFacts, ServiceFacts, UpdateStep, others_tell, why_not_ready};
+use crate::kind::{Kind, MemberFacts, ServiceFacts, UpdateStep, fails_independently, why_not_ready};
 use crate::plan::draft::Source;
 use crate::reconcile::members::dependencies::unmet;
 use crate::reconcile::members::revision::start_revision;
@@ -458,7 +458,7 @@ fn wait_or_defer(turn: &Turn<'_>, facts: &ServiceFacts<'_>, why: &Reason) -> Opt
 pub(crate) fn serves_not(state: &State, facts: &ServiceFacts<'_>, member: MemberId) -> bool {
     let row = state.members.get(&member);
     let seen = row.and_then(|row| row.observed.as_ref());
-    seen.is_some_and(|seen| !seen.running || (!seen.ready && others_tell(facts, member)))
+    seen.is_some_and(|seen| !seen.running || (!seen.ready && fails_independently(facts, member)))
 }
 
 fn recreate(

@@ -12,7 +12,7 @@ use super::step::Turn;
 use crate::facts::{kind_of, service_facts, settings};
 use crate::kind::{Kind, ProcedureStep, ServiceFacts, growth, rotate};
 use crate::model::drill::DrillStep;
-use crate::model::procedure::{OPERATORS_WORD, Procedure, ProcedureProgress};
+use crate::model::procedure::{OPERATOR_CONFIRMATION, Procedure, ProcedureProgress};
 use crate::reconcile::members::retire::lost_with_data;
 use crate::state::command::{Act, Advance, Command, CommandKind};
 use crate::state::{FenceStage, Member, NeedsOperator, Operation, OperationKind, Outcome, State, Step};
@@ -137,7 +137,7 @@ pub fn procedure(turn: &Turn<'_>) -> Option<Advance> {
 fn trim_answers(answers: &mut Vec<(String, TaskOutcome)>) {
     while answers.len() > ANSWERS_KEPT {
         let same = |two: &[(String, TaskOutcome)]| {
-            two[0].0 != OPERATORS_WORD && label_name(&two[0].0) == label_name(&two[1].0)
+            two[0].0 != OPERATOR_CONFIRMATION && label_name(&two[0].0) == label_name(&two[1].0)
         };
         let again = answers.windows(2).position(same);
         answers.remove(again.unwrap_or(0));
@@ -415,7 +415,7 @@ mod tests {
     #[test]
     fn repeated_polls_do_not_evict_other_results() {
         let done = || TaskOutcome::Done { answer: String::new() };
-        let mut answers = vec![(OPERATORS_WORD.to_owned(), done()), ("begins @1".to_owned(), done())];
+        let mut answers = vec![(OPERATOR_CONFIRMATION.to_owned(), done()), ("begins @1".to_owned(), done())];
         for at in 0..500 {
             answers.push((format!("looks @{at}"), done()));
             trim_answers(&mut answers);
@@ -424,7 +424,7 @@ mod tests {
         let labels: Vec<&str> = answers.iter().map(|(label, _)| label.as_str()).collect();
         assert_eq!(
             (labels[0], labels[1], labels[ANSWERS_KEPT - 1]),
-            (OPERATORS_WORD, "begins @1", "looks @499")
+            (OPERATOR_CONFIRMATION, "begins @1", "looks @499")
         );
     }
 

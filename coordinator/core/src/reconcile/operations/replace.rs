@@ -17,7 +17,7 @@ use crate::kind::{Kind, Layout, MemberFacts, ServiceFacts, progress, rotate};
 use crate::placement::scheduler::choose;
 use crate::reconcile::copies::operation as moves;
 use crate::reconcile::members::place::filled;
-use crate::reconcile::members::retire::{give_up, relieved};
+use crate::reconcile::members::retire::{abandon_member, retire_replaced};
 use crate::reconcile::reason::unplaceable;
 use crate::state::command::{Act, Advance};
 use crate::state::{Host, Member, OperationKind, Outcome, Phase, State, Step};
@@ -77,7 +77,7 @@ pub fn replace(
     }
     let (service, row) = (turn.state.services.get(facts.name)?, turn.state.members.get(&old.member)?);
     let lost = confirm_lost && !old.host_up;
-    let act = give_up(service, old.member, row, "it is being replaced".to_owned(), lost);
+    let act = abandon_member(service, old.member, row, "it is being replaced".to_owned(), lost);
     let gone = matches!(act, Act::Retire { .. });
     let status = match gone {
         true => reason::removing(&title, &old.host_name),
@@ -188,7 +188,7 @@ fn await_replacement(
             return Some(turn.end(Outcome::Done, status));
         };
         let span = turn.policy().deadline.0;
-        let Some(act) = relieved(turn.state, facts.name, turn.now) else {
+        let Some(act) = retire_replaced(turn.state, facts.name, turn.now) else {
             return turn.wait(span, &reason::awaiting_catch_up(&title, &old.host_name));
         };
         let status = reason::removing_old(&title, &old.host_name);
@@ -215,7 +215,7 @@ pub fn extended(turn: &Turn<'_>, member: &MemberFacts) -> Option<Advance> {
 pub fn is_refilled(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, slot: u32) -> bool {
     let new = facts.members.iter().find(|member| member.slot == slot);
     let away = facts.outgoing.iter().all(|old| old.slot != slot);
-    let leaves = away || relieved(state, facts.name, facts.now).is_some();
+    let leaves = away || retire_replaced(state, facts.name, facts.now).is_some();
     new.is_some_and(|new| kind.settled(facts, new.member)) && leaves
 }
 

@@ -135,8 +135,9 @@ fn irrevocable(state: &State, service: &Name, row: &Service, to: &ServiceSpec) -
     let children_stay = state.children(service).any(|(_, part)| part.records.contains_key(SERVED_IMAGE));
     let to = if children_stay { with_present_child_image(to, &row.spec) } else { to.clone() };
     let kind = kind_of(row)?;
-    let refused =
-        kind.may_become(service, &growth::as_judged(state, service, (*row.spec).clone(), &to), &to).err()?;
+    let refused = kind
+        .may_become(service, &growth::baseline_spec(state, service, (*row.spec).clone(), &to), &to)
+        .err()?;
     let slots = kind.layout(service, &to).indexes();
     let serves = |member: &Member| {
         let newest = member.rendering.as_ref().is_some_and(|rendering| rendering.revision == row.revision);

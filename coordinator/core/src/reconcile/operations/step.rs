@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::reason::{step as reason, update};
 use super::rollback::{rollback_of, rollback_refusal};
 use crate::facts::{settings, soak};
-use crate::reconcile::members::retire::only_hosts_miss;
+use crate::reconcile::members::retire::only_hosts_are_down;
 use crate::state::command::{Act, Advance};
 use crate::state::{
     ATTEMPTS_MAX, FAILURE_KEY, Member, NeedsOperator, Operation, OperationKind, Outcome, Rendering, State,
@@ -139,7 +139,7 @@ impl<'a> Turn<'a> {
 && rollback_of(self.state, self.root()) == OperationKind::Rollback && self.can_roll_back();
         let acts = super::deploy::undo(self)
             .or_else(|| may_roll_back.then(|| vec![(self.root().clone(), vec![Act::GoBack])]));
-        if let Some(acts) = acts.filter(|_| !only_hosts_miss(self.state, self.root())) {
+        if let Some(acts) = acts.filter(|_| !only_hosts_are_down(self.state, self.root())) {
             return Advance {
                 acts,
                 result: self.evidence(),

@@ -140,7 +140,7 @@ impl Definition {
     pub fn validate(&self, owner: &Name, app: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let spec = self.spec(owner, app);
         let mut problems = Settings::read(&spec, Some(platform)).1;
-        problems.extend(parts::judge_resources(&spec, 0));
+        problems.extend(parts::validate_resources(&spec, 0));
         problems.retain(|problem| self.overrides(&problem.path));
         problems.extend(self.timing_problem());
         if self.command.is_none() && self.entrypoint.is_none() && self.image.is_none() {

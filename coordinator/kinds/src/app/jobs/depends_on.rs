@@ -95,7 +95,7 @@ fn is_started_only(fields: &mut Fields<'_>, path: &str, how: &Value) -> bool {
     if !how.is_null() && !how.is_object() {
         fields.problem(path, "expected a mapping", "write {condition: service_healthy}");
     }
-    for (key, value) in how.as_object().into_iter().flatten().take(muster_spec::MISTAKES_MAX) {
+    for (key, value) in how.as_object().into_iter().flatten().take(muster_spec::DIAGNOSTICS_MAX) {
         let (message, help) = match (key.as_str(), value.as_str(), value.as_bool()) {
             ("condition", Some("service_healthy" | "service_started"), _)
             | ("required", _, Some(true))

@@ -233,7 +233,7 @@ fn read_image(fields: &mut Fields<'_>) -> String {
     let help = "write name:tag of an image in a registry or on a host";
     // With `build`, it is filled in when the file is read.
     let image: String = fields.required_unless("image", "build", help).unwrap_or_default();
-    if fields.has("image") && !parts::image_is_good(&image) {
+    if fields.has("image") && !parts::is_valid_image(&image) {
         fields.problem("image", "invalid image name", help);
     }
     image

@@ -30,7 +30,7 @@ pub fn read_uses(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>, netwo
                         format!("service `{service}` is not defined"),
                         "name a service in this spec",
                     ),
-                    Some(used) => judge_use(entry, &service, used, user.as_deref(), networks),
+                    Some(used) => validate_use(entry, &service, used, user.as_deref(), networks),
                 }
             }
             if !seen.insert(service.clone()) {
@@ -41,7 +41,7 @@ pub fn read_uses(fields: &mut Fields<'_>, platform: Option<&PlatformSpec>, netwo
     )
 }
 
-fn judge_use(
+fn validate_use(
     fields: &mut Fields<'_>,
     name: &Name,
     used: &ServiceSpec,

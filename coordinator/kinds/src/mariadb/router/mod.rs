@@ -64,9 +64,9 @@ impl Kind for SqlRouter {
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
         let mut problems = Settings::read(spec, Some(platform)).1;
-        problems.extend(parts::judge_resources(spec, 64 * parts::MIB));
+        problems.extend(parts::validate_resources(spec, 64 * parts::MIB));
         let instead = "set `router:` in a service of kind `mariadb` instead";
-        problems.extend(parts::refuse_alone(name, platform, self.0.name(), instead));
+        problems.extend(parts::refuse_standalone(name, platform, self.0.name(), instead));
         problems
     }
 

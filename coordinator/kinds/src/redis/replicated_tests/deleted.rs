@@ -119,7 +119,7 @@ fn an_emptied_master_is_asked_for_its_keys_before_an_operator_is_asked_about_a_s
 }
 
 #[test]
-fn the_first_master_does_not_lead_before_it_has_said_that_it_has_no_term() {
+fn the_first_primary_is_promoted_only_after_reporting_no_term() {
     let mut members = [1, 2, 3].map(|slot| node(slot, 0, "")).to_vec();
     members[0].seen.as_mut().unwrap().facts.remove("term");
     with_facts(members, "1 1", |facts| {

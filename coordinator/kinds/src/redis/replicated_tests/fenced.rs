@@ -92,13 +92,19 @@ fn an_old_primary_that_restarts_early_cannot_resume_its_term() {
 fn survivability_follows_the_conditions() {
     let of = |json: &str, members| with(json, members, "4 1", |service| Redis.survivability(service));
     let host = healthy()[0].host.clone();
-    assert!(of(SPEC, healthy()).needs_word.contains(&host));
+    assert!(of(SPEC, healthy()).needs_confirmation.contains(&host));
     let free = of(AUTOMATIC, healthy());
-    assert!(free.stops_writes.is_empty() && free.needs_word_with_clients.contains_key(&host), "{free:?}");
+    assert!(
+        free.stops_writes.is_empty() && free.needs_confirmation_with_clients.contains_key(&host),
+        "{free:?}"
+    );
     let limited = of(&bounded(), healthy());
-    assert!(limited.stops_writes.is_empty() && limited.needs_word_with_clients.is_empty(), "{limited:?}");
+    assert!(
+        limited.stops_writes.is_empty() && limited.needs_confirmation_with_clients.is_empty(),
+        "{limited:?}"
+    );
     assert!(limited.may_lose.contains("for up to 7 s"), "{limited:?}");
     let mut degraded = healthy();
     degraded[2] = host_down(node(3, 1, "4 1"));
-    assert!(of(AUTOMATIC, degraded).needs_word.contains(&host));
+    assert!(of(AUTOMATIC, degraded).needs_confirmation.contains(&host));
 }

@@ -74,7 +74,7 @@ fn failover_from_an_unreachable_switchover_target_requires_confirmation() {
         assert_eq!(reason, reason::possible_primary_unresponsive("cache/3 on host-3"));
         assert!(remedy.contains("is powered off"), "{remedy}");
         let again = reason::switchover_target_unresponsive("cache/1", "cache/3").identity();
-        let again = (OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: again });
+        let again = (OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: again });
         assert!(matches!(step(facts, &[again]), ProcedureStep::NeedsOperator { .. }), "that says nothing");
         let (_, words) = task(&step(facts, &[confirmation(facts, &[])]));
         assert_eq!(words.iter().filter(|one| *one == "REPLICAOF 127.0.0.2 1").count(), 2, "{words:?}");

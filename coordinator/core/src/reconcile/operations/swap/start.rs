@@ -23,7 +23,10 @@ const LOSS_GRACE: Millis = Millis::seconds(15);
 fn without_volumes<'a>(state: &'a State, root: &'a Name) -> Option<&'a Member> {
     let method = state.services.get(root).and_then(|row| backup::method(&row.spec));
     let is_lost = |member: &&Member| {
-        let seen = member.observed.as_ref().filter(|_| is_up(state, member) && member.obeys());
+        let seen = member
+            .observed
+            .as_ref()
+            .filter(|_| is_up(state, member) && member.is_observed_under_current_plan());
         member.inherits.is_some()
             && seen.is_some_and(|seen| !seen.running && seen.has(MemberFlag::VolumeLost))
     };
@@ -49,7 +52,8 @@ pub fn healthy(turn: &Turn<'_>) -> ControlFlow<Option<Advance>> {
     if is_dormant(state, root) && !super::must_load(turn) {
         // An agent that has reported on a member has taken over its volumes.
         let mut members = state.members_of(root).into_values().map(|(_, member)| member);
-        let unknown = members.find(|it| it.rendering.is_some() && is_up(state, it) && !it.obeys());
+        let unknown = members
+            .find(|it| it.rendering.is_some() && is_up(state, it) && !it.is_observed_under_current_plan());
         return unknown.map_or(ControlFlow::Continue(()), |it| {
             ControlFlow::Break(turn.wait(STEP_SPAN, &awaiting(state, it)))
         });

@@ -160,7 +160,7 @@ pub fn begin_resume(turn: &Turn<'_>, why: &Reason) -> Option<Advance> {
 
 /// Ends the operation once the primary has its role again, or has had enough time for that.
 pub fn resume(turn: &Turn<'_>, primary: MemberId, why: &Reason) -> Option<Advance> {
-    let is_back =
-        member(turn, primary).map_or(true, |row| row.obeys() && current_primary(turn) == Some(primary));
+    let is_back = member(turn, primary)
+        .map_or(true, |row| row.is_observed_under_current_plan() && current_primary(turn) == Some(primary));
     (is_back || turn.now.since(turn.operation.step_since) >= STEP_LIMIT).then(|| end_unchanged(turn, why))
 }

@@ -55,7 +55,7 @@ fn a_corrected_image_is_taken_by_the_member_that_the_bad_one_broke() {
 
 /// A rolling update would deadlock: the first corrected member waits for the others.
 #[test]
-fn a_new_service_whose_image_was_mistyped_comes_up_by_itself_with_the_right_one() {
+fn a_new_service_recovers_once_its_mistyped_image_is_corrected() {
     let kinds = [
         ("pg-main", r#"{"kind":"postgres"}"#, "image"),
         ("pg-main", r#"{"kind":"postgres"}"#, "etcd_image"),
@@ -116,7 +116,7 @@ fn a_corrected_image_is_taken_by_the_member_that_serves_on_because_there_was_non
 }
 
 #[test]
-fn a_failed_update_does_not_go_back_to_an_image_that_never_served() {
+fn a_failed_update_does_not_roll_back_to_an_image_that_never_served() {
     let mut world = World::with_postgres();
     world.bad_image = "broken".to_owned();
     let update = serde_json::json!({ "on_failure": "rollback", "deadline": "20s" });
@@ -129,7 +129,7 @@ fn a_failed_update_does_not_go_back_to_an_image_that_never_served() {
 }
 
 #[test]
-fn an_update_that_misses_a_host_keeps_nothing_from_being_replaced_and_goes_on_then() {
+fn an_update_that_awaits_a_lost_host_allows_replacements_and_then_resumes() {
     let mut world = World::with_postgres();
     world.join(4);
     let leader = world.state.members[&world.leaders[&name("pg-main")]].host.clone();
@@ -147,7 +147,7 @@ fn an_update_that_misses_a_host_keeps_nothing_from_being_replaced_and_goes_on_th
 }
 
 #[test]
-fn two_services_are_not_emptied_into_the_same_room() {
+fn two_services_do_not_claim_the_same_free_capacity() {
     let mut world = World::new(2);
     let app = |memory: &str, hosts: &[&str]| {
         serde_json::json!({ "kind": "app", "image": "demo/web:1", "replicas": 1, "resources": { "memory": memory },
@@ -176,7 +176,7 @@ fn two_services_are_not_emptied_into_the_same_room() {
 }
 
 #[test]
-fn a_network_that_nobody_is_in_any_more_can_be_laid_out_anew() {
+fn an_unused_network_can_be_redefined() {
     let network = |subnet: &str, services: serde_json::Value| -> Arc<PlatformSpec> {
         let value = serde_json::json!({ "muster": 1, "platform": "demo", "services": services,
             "networks": { "shopnet": { "subnet": subnet } } });
@@ -197,7 +197,7 @@ fn a_network_that_nobody_is_in_any_more_can_be_laid_out_anew() {
 }
 
 #[test]
-fn hosts_that_were_down_before_somebody_leads_are_doubted() {
+fn a_new_leader_distrusts_earlier_host_outage_times() {
     let mut world = World::new(3);
     world.down(2);
     let since = world.state.hosts[&host_id(2)].since;
@@ -210,7 +210,7 @@ fn hosts_that_were_down_before_somebody_leads_are_doubted() {
 
 /// Otherwise a new leader whose clock is ahead would skip the guard of a member that was only briefly unresponsive.
 #[test]
-fn members_have_been_as_they_are_for_no_longer_than_somebody_has_led() {
+fn member_durations_count_from_the_start_of_the_leaders_term() {
     let world = World::with_postgres();
     let led = world.now.after(Millis::seconds(120));
     let seen = seen_since(&world.state, led).expect("they were seen before");
@@ -292,7 +292,7 @@ fn a_role_that_moved_late_needs_no_operator() {
 }
 
 #[test]
-fn a_deadline_that_passed_while_nobody_led_speaks_against_nothing() {
+fn a_deadline_that_passed_without_a_leader_fails_nothing() {
     let mut world = World::with_postgres();
     world.bad_image = "next".to_owned();
     world.apply_spec(&image("next", serde_json::json!({ "on_failure": "rollback" })));
@@ -359,7 +359,7 @@ fn one_replacement_that_was_cancelled_keeps_no_other_member_on_a_host_that_is_em
 
 /// Otherwise a child's update could wait for a member whose own update waits for the child's.
 #[test]
-fn an_update_that_is_held_up_gives_way_to_one_that_comes_first() {
+fn a_blocked_update_yields_to_one_that_precedes_it() {
     let mut world = World::with_postgres();
     let (root, proxy) = (name("pg-main"), name("pg-main-proxy"));
     let renew = |world: &mut World, service: &Name| {
@@ -394,7 +394,7 @@ fn an_update_that_is_held_up_gives_way_to_one_that_comes_first() {
 
 /// Otherwise a child's update could wait for a member with a bad image, and block the update that fixes it.
 #[test]
-fn what_comes_after_an_update_that_was_stopped_does_not_begin() {
+fn a_stopped_update_blocks_the_updates_after_it() {
     let mut world = World::with_postgres();
     for row in world.state.members.values_mut() {
         row.pending = row.rendering.clone();
@@ -417,7 +417,7 @@ fn what_comes_after_an_update_that_was_stopped_does_not_begin() {
 }
 
 #[test]
-fn the_status_tells_of_an_update_that_was_stopped_while_it_has_something_left() {
+fn status_shows_a_stopped_update_while_it_is_incomplete() {
     let mut world = World::with_postgres();
     let told = |state: &State| {
         let view = crate::query::view::platform(state, &crate::query::view::Local::default()).unwrap();
@@ -457,7 +457,7 @@ fn waiting() -> (World, MemberId) {
 }
 
 #[test]
-fn only_the_single_member_of_a_part_is_mended_before_its_turn() {
+fn only_a_single_member_child_is_repaired_out_of_turn() {
     let (world, member) = waiting();
     let service = name("lone");
     let seen = world.state.fence(&service);
@@ -467,7 +467,7 @@ fn only_the_single_member_of_a_part_is_mended_before_its_turn() {
 }
 
 #[test]
-fn a_part_is_left_as_it_is_without_anything_new_and_on_an_operators_word() {
+fn a_child_is_not_repaired_without_a_pending_rendering_or_while_held() {
     let (mut world, member) = waiting();
     let lone = world.state.services.get_mut(&name("lone")).expect("it is in the spec");
     lone.held = Some(lone.revision);

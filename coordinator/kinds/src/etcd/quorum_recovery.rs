@@ -9,45 +9,45 @@ use muster_model::time::Millis;
 use muster_state::model::procedure::Procedure;
 use muster_state::state::command::TaskDraft;
 
-use super::observe::is_in_step;
+use super::observe::is_synced;
 use super::{join, reason, render};
-use crate::kind::lost_members::Rest;
+use crate::kind::lost_members::MemberLoss;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
 pub const NAME: &str = "etcd-begin-anew";
 /// How long the quorum must be lost before recovery is offered. A host that only reboots is back sooner.
-const PATIENCE: Millis = Millis::seconds(60);
+const QUORUM_LOSS_GRACE: Millis = Millis::seconds(60);
 /// Record key: the ID of the member from which the cluster is being re-created. Empty if no recovery is in progress.
-const CHOSEN: &str = "begins-anew";
+const SURVIVOR_KEY: &str = "begins-anew";
 /// Prefix of the stored label of the task that forces a new cluster. The member ID follows.
-const BEGIN: &str = "begins anew without the others @";
+const FORCE_LABEL: &str = "begins anew without the others @";
 const TRIES_MAX: usize = 3;
 const TIMEOUT_MS: u64 = 120_000;
 
 /// The remaining and the lost voters. `None` if the remaining ones can form a quorum, or a missing host is in maintenance.
-fn rest<'a>(service: &'a ServiceFacts<'_>) -> Option<Rest<'a>> {
+fn lost_quorum<'a>(service: &'a ServiceFacts<'_>) -> Option<MemberLoss<'a>> {
     let voters = service.members.iter().filter(|member| join::has_vote(service, member));
-    let rest = Rest::of(voters)?;
-    let agree = rest.left.len() >= parts::majority(service.slots as usize)
-        || rest.left.iter().any(|member| is_in_step(member));
-    (!agree).then_some(rest)
+    let loss = MemberLoss::of(voters)?;
+    let can_form_quorum = loss.left.len() >= parts::majority(service.slots as usize)
+        || loss.left.iter().any(|member| is_synced(member));
+    (!can_form_quorum).then_some(loss)
 }
 
 /// The member from which the cluster is being re-created. It is recorded so that an interrupted recovery resumes.
-fn chosen<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
-    let number = service.records.get(CHOSEN)?.parse().ok().map(MemberId)?;
+fn recorded_survivor<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
+    let number = service.records.get(SURVIVOR_KEY)?.parse().ok().map(MemberId)?;
     service.members.iter().find(|member| member.member == number)
 }
 
 /// Due if a recovery is unfinished, or if a remaining member runs and the quorum has been lost for [`QUORUM_LOSS_GRACE`].
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
-    let lonely = || {
-        let rest = rest(service)?;
-        let left = rest.left.first()?;
+    let without_quorum = || {
+        let loss = lost_quorum(service)?;
+        let left = loss.left.first()?;
         let runs = left.seen.as_ref().is_some_and(|seen| seen.running);
-        (runs && service.now.since(rest.since()?) >= PATIENCE).then_some(*left)
+        (runs && service.now.since(loss.since()?) >= QUORUM_LOSS_GRACE).then_some(*left)
     };
-    chosen(service).or_else(lonely).filter(|_| service.formed).map(|_| Procedure {
+    recorded_survivor(service).or_else(without_quorum).filter(|_| service.formed).map(|_| Procedure {
         name: NAME.to_owned(),
         why: format!("{} has lost its quorum", service.name),
         can_wait: false,
@@ -57,14 +57,14 @@ pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
 
 /// Requests confirmation, stops the surviving member, makes it a single-member cluster, retires the others, and starts it.
 pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) -> ProcedureStep {
-    if let Some(first) = chosen(service) {
-        return go_through(service, first, answers);
+    if let Some(first) = recorded_survivor(service) {
+        return force_new_cluster(service, first, answers);
     }
-    let rest = rest(service);
-    let Some((rest, left)) = rest.as_ref().and_then(|rest| Some((rest, *rest.left.first()?))) else {
+    let loss = lost_quorum(service);
+    let Some((loss, left)) = loss.as_ref().and_then(|loss| Some((loss, *loss.left.first()?))) else {
         return ProcedureStep::Done(reason::has_quorum(service.name));
     };
-    let question = question(service, left, rest);
+    let question = question(service, left, loss);
     if !question.is_answered(answers) {
         return question;
     }
@@ -75,22 +75,22 @@ pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) ->
 }
 
 fn record(value: String) -> ProcedureStep {
-    ProcedureStep::Record { key: CHOSEN.to_owned(), value }
+    ProcedureStep::Record { key: SURVIVOR_KEY.to_owned(), value }
 }
 
 /// Rewrites the survivor's data as a single-member cluster. This cannot be undone: it then rejects old members that return.
 /// Repeating the task is harmless until another member has joined.
-fn go_through(
+fn force_new_cluster(
     service: &ServiceFacts<'_>,
     first: &MemberFacts,
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
-    let label = format!("{BEGIN}{}", first.member);
+    let label = format!("{FORCE_LABEL}{}", first.member);
     let tries: Vec<&TaskOutcome> = answers.iter().filter(|(own, _)| *own == label).map(|(_, o)| o).collect();
     if tries.iter().any(|outcome| matches!(outcome, TaskOutcome::Done { .. })) {
-        return start(service, first);
+        return restart_alone(service, first);
     }
-    if service.members.iter().filter(|member| is_in_step(member)).count() > 1 {
+    if service.members.iter().filter(|member| is_synced(member)).count() > 1 {
         // The survivor's data was never rewritten and the quorum is back, so end the recovery.
         return record(String::new());
     }
@@ -99,7 +99,10 @@ fn go_through(
     }
     if tries.len() >= TRIES_MAX {
         return ProcedureStep::NeedsOperator {
-            reason: reason::recovery_failed(&format!("{}/{}", service.name, first.slot), &said(&tries)),
+            reason: reason::recovery_failed(
+                &format!("{}/{}", service.name, first.slot),
+                &last_outcome(&tries),
+            ),
             remedy: format!(
                 "if its image lacks the `begin-anew` command, rebuild the etcd image and copy it to {} with `muster \
                  image push`",
@@ -115,14 +118,14 @@ fn go_through(
     ProcedureStep::Task { label, status, task: Box::new(task) }
 }
 
-fn question(service: &ServiceFacts<'_>, left: &MemberFacts, rest: &Rest<'_>) -> ProcedureStep {
+fn question(service: &ServiceFacts<'_>, left: &MemberFacts, loss: &MemberLoss<'_>) -> ProcedureStep {
     ProcedureStep::NeedsOperator {
-        reason: reason::confirm_recovery(&rest.fate(service.name), service.name),
+        reason: reason::confirm_recovery(&loss.describe(service.name), service.name),
         remedy: format!(
             "{}, and the service recovers automatically once it has a quorum; confirm only if those members are \
              permanently lost: {} is then re-created from the keys of slot {} on {}, and anything written while {} was \
              partitioned from the others is lost",
-            rest.way_back(),
+            loss.recovery_hint(),
             service.name,
             left.slot,
             left.host_name,
@@ -132,21 +135,21 @@ fn question(service: &ServiceFacts<'_>, left: &MemberFacts, rest: &Rest<'_>) -> 
     }
 }
 
-fn said(tries: &[&TaskOutcome]) -> String {
+fn last_outcome(tries: &[&TaskOutcome]) -> String {
     tries.last().map(ToString::to_string).unwrap_or_default()
 }
 
 /// Retires all other members of the old cluster, so that they cannot rejoin if their hosts return, then starts the survivor.
 /// Replacements that are already placed are kept, and join one at a time afterwards.
-fn start(service: &ServiceFacts<'_>, first: &MemberFacts) -> ProcedureStep {
+fn restart_alone(service: &ServiceFacts<'_>, first: &MemberFacts) -> ProcedureStep {
     let others =
-        service.members.iter().filter(|m| m.member != first.member && !join::is_stranger(service, m));
+        service.members.iter().filter(|m| m.member != first.member && !join::is_unlisted(service, m));
     let others: Vec<MemberId> = others.map(|m| m.member).collect();
     match (others.is_empty(), first.started) {
         (false, _) => ProcedureStep::GiveUp(others),
         (true, false) => ProcedureStep::Start(vec![first.member]),
         // The recovery is complete. The join procedure adds the replacements.
-        (true, true) if is_in_step(first) => record(String::new()),
+        (true, true) if is_synced(first) => record(String::new()),
         (true, true) => ProcedureStep::Wait(parts::why_not_ready(service, first)),
     }
 }
@@ -157,7 +160,7 @@ mod tests {
 
     use muster_model::time::Timestamp;
     use muster_model::view::Scheduling;
-    use muster_state::model::procedure::OPERATORS_WORD;
+    use muster_state::model::procedure::OPERATOR_CONFIRMATION;
 
     use super::*;
     use crate::golden::{facts, member, name, spec};
@@ -175,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_asked_for_only_when_one_is_left_for_a_while() {
+    fn recovery_is_due_only_after_a_lasting_quorum_loss() {
         let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
         let asked = |members: Vec<MemberFacts>| {
             let facts = ServiceFacts { now: NOW, ..facts(&service, &spec, members) };
@@ -196,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_one_without_a_vote_agrees_to_nothing_and_its_joining_makes_way() {
+    fn a_non_voter_does_not_count_and_its_join_yields_to_recovery() {
         let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
         let records = BTreeMap::from([("slot-3".to_owned(), "3".to_owned())]);
         let joining = Procedure {
@@ -220,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn on_an_operators_word_the_one_that_is_left_is_stopped_changed_and_started_alone() {
+    fn a_confirmed_recovery_restarts_the_survivor_as_a_new_cluster() {
         let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
         let mut records = BTreeMap::new();
         let step = |members: &[MemberFacts],
@@ -244,12 +247,12 @@ mod tests {
             "{remedy}"
         );
         let done = |answer: &str| TaskOutcome::Done { answer: answer.to_owned() };
-        answers.push((OPERATORS_WORD.to_owned(), done(&reason.identity())));
+        answers.push((OPERATOR_CONFIRMATION.to_owned(), done(&reason.identity())));
         assert_eq!(step(&members, &answers, &records), ProcedureStep::Stop(vec![MemberId(1)]));
         (members[0].started, members[0].stopped, members[0].seen) = (false, true, None);
-        let chosen = ProcedureStep::Record { key: CHOSEN.to_owned(), value: "1".to_owned() };
+        let chosen = ProcedureStep::Record { key: SURVIVOR_KEY.to_owned(), value: "1".to_owned() };
         assert_eq!(step(&members, &answers, &records), chosen);
-        records.insert(CHOSEN.to_owned(), "1".to_owned());
+        records.insert(SURVIVOR_KEY.to_owned(), "1".to_owned());
         let ProcedureStep::Task { label, task, .. } = step(&members, &answers, &records) else {
             panic!("not changed")
         };
@@ -263,17 +266,17 @@ mod tests {
         members[0] = member(1, "leader", true);
         // A replacement can be placed before the recovery ends.
         members.push(MemberFacts { joins_existing: true, ..member(2, "", false) });
-        let over = ProcedureStep::Record { key: CHOSEN.to_owned(), value: String::new() };
+        let over = ProcedureStep::Record { key: SURVIVOR_KEY.to_owned(), value: String::new() };
         assert_eq!(step(&members, &answers, &records), over);
-        records.insert(CHOSEN.to_owned(), String::new());
+        records.insert(SURVIVOR_KEY.to_owned(), String::new());
         assert!(matches!(step(&members, &answers, &records), ProcedureStep::Done(_)));
     }
 
     #[test]
-    fn hosts_that_return_end_the_question_and_a_change_that_fails_is_an_operators_matter() {
+    fn returning_hosts_end_the_recovery_and_repeated_failures_pause_it() {
         let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd"}"#));
         let step = |members: Vec<MemberFacts>, answers: &[(String, TaskOutcome)], chosen: &str| {
-            let records = BTreeMap::from([(CHOSEN.to_owned(), chosen.to_owned())]);
+            let records = BTreeMap::from([(SURVIVOR_KEY.to_owned(), chosen.to_owned())]);
             proceed(&ServiceFacts { now: NOW, records: &records, ..facts(&service, &spec, members) }, answers)
         };
         let mut back = alone([0, 0]);
@@ -281,7 +284,7 @@ mod tests {
         assert!(matches!(step(back, &[], ""), ProcedureStep::Done(_)));
         let mut answers: Vec<(String, TaskOutcome)> = Vec::new();
         let failed = || TaskOutcome::Failed { why: "its volume is damaged".to_owned() };
-        answers.extend((0..TRIES_MAX).map(|_| (format!("{BEGIN}1"), failed())));
+        answers.extend((0..TRIES_MAX).map(|_| (format!("{FORCE_LABEL}1"), failed())));
         let mut stopped = alone([0, 0]);
         (stopped[0].started, stopped[0].stopped) = (false, true);
         let end = step(stopped, &answers, "1");
@@ -291,7 +294,7 @@ mod tests {
         );
         let mut both = alone([0, 0]);
         (both[0], both[1]) = (member(1, "leader", true), member(2, "follower", true));
-        let forgotten = ProcedureStep::Record { key: CHOSEN.to_owned(), value: String::new() };
+        let forgotten = ProcedureStep::Record { key: SURVIVOR_KEY.to_owned(), value: String::new() };
         assert_eq!(step(both, &[], "1"), forgotten, "it was cancelled before anything was changed");
     }
 }

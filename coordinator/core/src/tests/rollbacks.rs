@@ -8,7 +8,7 @@ use crate::reconcile::{crossed, rollback_of, rollback_refusal};
 use crate::state::{Member, OperationKind, SERVED_IMAGE};
 
 #[test]
-fn whoever_went_back_already_goes_back_by_one_revision_only() {
+fn a_second_rollback_reverts_only_one_revision() {
     let web = |image: &str| serde_json::json!({ "web": { "kind": "app", "image": image } });
     let mut world = world_of(1, web("demo/web:1"));
     world.apply_spec(&spec(web("demo/web:2")));
@@ -48,7 +48,7 @@ fn what_the_newest_revision_may_have_written_cannot_be_left_once_it_served() {
 
 /// The rollback would lose the streams that only the added servers have.
 #[test]
-fn servers_that_have_data_are_not_given_up_although_nobody_serves_now() {
+fn a_rollback_does_not_remove_servers_with_data_even_if_none_is_ready() {
     let bus = |members: u32| serde_json::json!({ "bus": { "kind": "nats", "members": members } });
     let mut world = world_of(5, bus(3));
     world.apply_spec(&spec(bus(5)));
@@ -98,7 +98,7 @@ fn asks(state: &State) -> bool {
 }
 
 /// Completes a rollback: the automatic one, or a requested one if the update pauses on failure.
-fn goes_back(world: &mut World, on_failure: &str) {
+fn roll_back(world: &mut World, on_failure: &str) {
     let service = name("pg-main");
     if on_failure == "rollback" {
         let gave_up = |op: &Operation| op.state() == OperationState::RolledBack;
@@ -117,12 +117,12 @@ fn goes_back(world: &mut World, on_failure: &str) {
 
 /// etcd is updated first, so its data is already in the new format when the database's image fails.
 #[test]
-fn a_database_goes_back_and_its_etcd_stays_with_the_version_that_served() {
+fn a_database_rollback_keeps_the_etcd_version_that_served() {
     for on_failure in ["pause", "rollback"] {
         let mut world = serving(on_failure);
         world.apply_spec(&spec(database("15-broken", "3.6.1", on_failure)));
         world.run_until("it is updated", |state| !is_at_rest(state));
-        goes_back(&mut world, on_failure);
+        roll_back(&mut world, on_failure);
         assert_eq!(versions(&world, "pg-main"), ["15".to_owned()].into());
         assert_eq!(versions(&world, "pg-main-etcd"), ["3.6.1".to_owned()].into());
         let page = crate::query::detail::details(&world.state, &name("pg-main"), world.now);
@@ -133,12 +133,12 @@ fn a_database_goes_back_and_its_etcd_stays_with_the_version_that_served() {
 
 /// An etcd that cannot be downgraded must not block the rollback.
 #[test]
-fn a_database_that_served_with_its_newest_revision_goes_back_without_its_etcd() {
+fn a_completed_database_update_rolls_back_without_its_etcd() {
     let mut world = serving("pause");
     world.apply_spec(&spec(database("15.1", "3.6.1", "pause")));
     let newest = |state: &State| state.members_of(&name("pg-main")).values().all(|(_, row)| is_new(row));
     world.run_until("updated", |state| newest(state) && is_at_rest(state));
-    goes_back(&mut world, "pause");
+    roll_back(&mut world, "pause");
     assert_eq!(versions(&world, "pg-main"), ["15".to_owned()].into());
     assert_eq!(versions(&world, "pg-main-etcd"), ["3.6.1".to_owned()].into());
 }
@@ -149,12 +149,12 @@ fn is_new(row: &Member) -> bool {
 
 /// The database's members take the new revision without a restart, which must not block the rollback.
 #[test]
-fn an_etcd_that_never_served_with_its_newest_version_goes_back() {
+fn an_etcd_version_that_never_served_is_rolled_back() {
     for on_failure in ["pause", "rollback"] {
         let mut world = serving(on_failure);
         world.apply_spec(&spec(database("15", "3.7.0-broken", on_failure)));
         world.run_until("it is updated", |state| !is_at_rest(state));
-        goes_back(&mut world, on_failure);
+        roll_back(&mut world, on_failure);
         assert_eq!(versions(&world, "pg-main-etcd"), ["3.5.9".to_owned()].into());
     }
 }
@@ -177,7 +177,7 @@ fn cache(version: &str, on_failure: &str) -> serde_json::Value {
 
 /// The data stays in the newer format even if no member is ready.
 #[test]
-fn a_version_that_served_is_not_left_for_an_older_one_although_nobody_serves_now() {
+fn a_version_that_served_is_not_downgraded_even_if_no_member_is_ready() {
     let mut world = cached("7.0.15", "pause");
     world.apply_spec(&spec(cache("7.2.4", "pause")));
     world.run_until("it is updated", |state| !is_at_rest(state));
@@ -191,7 +191,7 @@ fn a_version_that_served_is_not_left_for_an_older_one_although_nobody_serves_now
 }
 
 #[test]
-fn a_newer_version_that_never_served_is_taken_back() {
+fn a_newer_version_that_never_served_is_rolled_back() {
     let mut world = cached("7.0.15", "rollback");
     world.bad_image = "broken".to_owned();
     world.apply_spec(&spec(cache("7.2.4-broken", "rollback")));
@@ -237,7 +237,7 @@ fn no_rollback_is_recommended_that_would_be_refused() {
 
 /// With a single slot, a lost etcd member would not be replaced.
 #[test]
-fn an_etcd_keeps_its_members_when_its_database_goes_back_to_a_single_one() {
+fn etcd_keeps_its_members_when_its_database_returns_to_single_mode() {
     let mut world = World::with_postgres();
     let etcd = name("pg-main-etcd");
     let slots = |world: &mut World| {
@@ -303,7 +303,7 @@ fn one_member_of_etcd_alone_writes_nothing_that_the_others_do_not_read() {
 
 /// The version check must not stop an update back to the last image that served.
 #[test]
-fn whoever_returns_to_the_image_that_served_crosses_no_version() {
+fn returning_to_the_image_that_served_passes_the_version_check() {
     let mut world = World::with_redis(1, [11, 21, 31]);
     recorded(&mut world, "cache");
     let runs = |row: &mut Member, version: &str| {
