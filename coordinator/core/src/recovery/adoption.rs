@@ -1,5 +1,5 @@
 //! Adopts a service that is newer than the restored snapshot, from what its hosts stored.
-//! See `docs/development/adr/0027-services-taken-back.md`.
+//! See `docs/development/adr/0027-service-adoption.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
