@@ -10,7 +10,7 @@ use muster_model::plan::{
     Act, Ask, Attachment, Guard, HostPlan, Limits, MemberPlan, Predicate, Probe, ReleaseSpec, Rendered, Run,
     StopSpec, UserIds, VolumeSpec,
 };
-use muster_runtime::ca::{Ca, LEAF_LIFE};
+use muster_runtime::ca::{Ca, LEAF_LIFETIME};
 use muster_runtime::clock::SystemClock;
 use muster_runtime::identity::{Identity, Role};
 use muster_runtime::keys::NodeKey;
@@ -136,7 +136,7 @@ pub fn link(state: &Path) -> Link {
     let (clock, key) = (SystemClock::shared(), NodeKey::generate().unwrap());
     let ca = Ca::create(&name("shop"), clock.now_ms()).unwrap();
     let who = Identity { platform: name("shop"), role: Role::Agent, id: name("h1"), name: name("h1") };
-    let issued = ca.issue(&key.csr(&name("h1")).unwrap(), &who, LEAF_LIFE, clock.now_ms()).unwrap();
+    let issued = ca.issue(&key.csr(&name("h1")).unwrap(), &who, LEAF_LIFETIME, clock.now_ms()).unwrap();
     let record = Record {
         format: 1,
         platform_id: PLATFORM.to_owned(),

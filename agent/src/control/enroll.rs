@@ -196,7 +196,7 @@ mod tests {
     use muster_proto::identity::{HelloReply, HelloRequest, RenewReply, RenewRequest};
     use muster_runtime::access::{Access, AccessTable, Revocations, Rule};
     use muster_runtime::audit::LogAudit;
-    use muster_runtime::ca::{Ca, LEAF_LIFE};
+    use muster_runtime::ca::{Ca, LEAF_LIFETIME};
     use muster_runtime::certificate::PeerCertificate;
     use muster_runtime::identity::{Identity as Who, Role};
     use muster_runtime::net::Listener;
@@ -241,7 +241,7 @@ mod tests {
             (SystemClock::shared(), NodeKey::generate().unwrap(), Name::new("shop").unwrap());
         let who =
             Who { platform: shop.clone(), role: Role::Coordinator, id: shop.clone(), name: shop.clone() };
-        let issued = ca.issue(&key.csr(&shop).unwrap(), &who, LEAF_LIFE, clock.now_ms()).unwrap();
+        let issued = ca.issue(&key.csr(&shop).unwrap(), &who, LEAF_LIFETIME, clock.now_ms()).unwrap();
         let credentials = Credentials::new(&key, &issued.pem, ca.pem()).unwrap();
         let trust = Arc::new(Trust::new(shop, &[ca.pem()]).unwrap());
         let tls = Tls::new(Some(credentials), trust, Arc::default(), Arc::clone(&clock));

@@ -131,7 +131,8 @@ impl IdentityDir {
             fs::rename(&self.path, &before)?;
         }
         fs::rename(&fresh.path, &self.path)?;
-        Ok(())
+        // The join token is used up, so the rename must survive a power cut.
+        Ok(fs::File::open(self.path.join(".."))?.sync_all()?)
     }
 
     /// Replaces certificate and CA.

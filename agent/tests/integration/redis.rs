@@ -26,7 +26,7 @@ use muster_model::time::{Millis, Timestamp};
 use muster_model::view::HealthWord;
 use muster_runtime::secret::Secret;
 use muster_state::model::observed::Observed;
-use muster_state::model::procedure::OPERATORS_WORD;
+use muster_state::model::procedure::OPERATOR_CONFIRMATION;
 
 use crate::ONE_AT_A_TIME;
 
@@ -334,7 +334,7 @@ impl World {
                 ProcedureStep::NeedsOperator { reason, .. } if !self.gone.is_empty() => {
                     self.agreed.push(reason.clone());
                     answers
-                        .push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
+                        .push((OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
                 }
                 ProcedureStep::Wait(_) => tokio::time::sleep(Duration::from_millis(100)).await,
                 other => panic!("{what}: {other:?}"),

@@ -20,7 +20,7 @@ use crate::secret::Secret;
 use crate::state_dir::{self, StateError};
 
 /// The default lifetime of a leaf certificate.
-pub const LEAF_LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const LEAF_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 const CA_LIFE: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
 /// Largest signing request in bytes; ours have about 500.
 const CSR_MAX: usize = 4 * 1024;
@@ -94,7 +94,7 @@ impl Ca {
     ///
     /// # Errors
     /// Signing failed.
-    pub fn vouch_for(&self, next: &Self, platform: &Name, now_ms: u64) -> Result<String, CaError> {
+    pub fn cross_sign(&self, next: &Self, platform: &Name, now_ms: u64) -> Result<String, CaError> {
         let mut params = ca_params(platform, now_ms)?;
         params.use_authority_key_identifier_extension = true;
         Ok(params.signed_by(next.issuer.key(), &self.issuer)?.pem())
@@ -354,7 +354,7 @@ mod tests {
         assert!(usage.server_auth && !usage.client_auth && !cert.is_ca());
         // It does not parse as a platform identity.
         assert!(PeerCertificate::from_pem(made.pem.expose()).is_err());
-        assert!(ca.issue_service(&name("orders"), &["ö".to_owned()].into(), LEAF_LIFE, NOW).is_err());
+        assert!(ca.issue_service(&name("orders"), &["ö".to_owned()].into(), LEAF_LIFETIME, NOW).is_err());
     }
 
     #[test]
@@ -362,7 +362,7 @@ mod tests {
         let ca = Ca::create(&name("shop"), NOW).unwrap();
         let csr = NodeKey::generate().unwrap().csr(&name("x")).unwrap();
         let mut serials: Vec<_> =
-            (0..8).map(|_| ca.issue(&csr, &agent(), LEAF_LIFE, NOW).unwrap().certificate.serial).collect();
+            (0..8).map(|_| ca.issue(&csr, &agent(), LEAF_LIFETIME, NOW).unwrap().certificate.serial).collect();
         serials.sort();
         serials.dedup();
         assert_eq!(serials.len(), 8);
@@ -384,7 +384,7 @@ mod tests {
     #[test]
     fn a_request_not_signed_by_its_key_is_refused() {
         let ca = Ca::create(&name("shop"), NOW).unwrap();
-        let refused = |csr: &str| matches!(ca.issue(csr, &agent(), LEAF_LIFE, NOW), Err(CaError::Request(_)));
+        let refused = |csr: &str| matches!(ca.issue(csr, &agent(), LEAF_LIFETIME, NOW), Err(CaError::Request(_)));
         let csr = NodeKey::generate().unwrap().csr(&name("x")).unwrap();
         assert!(!refused(&csr));
         // One letter of the signature, which is at the end.

@@ -51,6 +51,17 @@ impl Clock for SystemClock {
     }
 }
 
+/// Sleeps until the wall time is a multiple of `period`, so never for longer than that.
+///
+/// Polling loops that use this share their wake-ups, which cost more than most polls. It does not guarantee a minimum delay.
+pub async fn next_tick(period: Duration) {
+    let now = simulated::world().map_or_else(
+        || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default(),
+        |world| Duration::from_millis(world.now_ms()),
+    );
+    tokio::time::sleep(period - Duration::from_nanos_u128(now.as_nanos() % period.as_nanos().max(1))).await;
+}
+
 /// A clock that a test advances explicitly.
 #[derive(Debug)]
 pub struct ManualClock {
@@ -98,6 +109,16 @@ mod tests {
         clock.advance(Duration::from_millis(5));
         clock.set_wall_ms(10);
         assert_eq!((clock.now_ms(), clock.monotonic()), (10, Duration::from_millis(5)));
+    }
+
+    #[tokio::test]
+    async fn a_tick_ends_in_a_later_period() {
+        let clock = SystemClock::shared();
+        for _ in 0..5 {
+            let period = clock.now_ms() / 20;
+            next_tick(Duration::from_millis(20)).await;
+            assert!(clock.now_ms() / 20 > period);
+        }
     }
 
     #[test]

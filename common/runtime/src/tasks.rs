@@ -162,17 +162,15 @@ impl TaskGroup {
         self.cancel();
         let in_time = tokio::time::timeout(deadline, self.all_ended()).await.is_ok();
         let mut state = self.inner.state();
-        if let Some(failure) = state.failure.take() {
-            return Err(failure);
-        }
+        let failure = state.failure.take();
         if in_time {
-            return Ok(());
+            return failure.map_or(Ok(()), Err);
         }
         let names = state.running.values().map(|(name, _)| *name).collect();
         for abort in state.running.values().filter_map(|(_, abort)| abort.as_ref()) {
             abort.abort();
         }
-        Err(TaskFailure::Unfinished { deadline, names })
+        Err(failure.unwrap_or(TaskFailure::Unfinished { deadline, names }))
     }
 
     async fn all_ended(&self) {

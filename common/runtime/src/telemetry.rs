@@ -63,7 +63,7 @@ fn parse_filter(value: &str) -> Result<Targets, TelemetryError> {
 
 /// Whether a character is a control character or a bidirectional formatting character.
 #[must_use]
-pub fn steers(one: char) -> bool {
+pub fn is_control_or_bidi(one: char) -> bool {
     let marks = ['\u{61c}', '\u{200e}', '\u{200f}'];
     let orders = matches!(one, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}') || marks.contains(&one);
     orders || one.is_control()
@@ -96,7 +96,7 @@ impl<W: Write> Write for Line<W> {
                 '\n' => line.push_str("\\n"),
                 '\r' => line.push_str("\\r"),
                 // Use JSON's escape syntax, so that JSON lines stay valid.
-                _ if steers(one) && one != '\t' => {
+                _ if is_control_or_bidi(one) && one != '\t' => {
                     line.push_str(&format!("\\u{:04x}", u32::from(one)));
                 }
                 _ => line.push(one),

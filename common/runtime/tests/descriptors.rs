@@ -9,7 +9,7 @@ use std::time::Duration;
 use muster_model::ids::Name;
 use muster_runtime::access::{Access, AccessTable, Revocations};
 use muster_runtime::audit::LogAudit;
-use muster_runtime::ca::{Ca, LEAF_LIFE};
+use muster_runtime::ca::{Ca, LEAF_LIFETIME};
 use muster_runtime::certificate::PeerCertificate;
 use muster_runtime::clock::SystemClock;
 use muster_runtime::dial::{self, Endpoints};
@@ -38,7 +38,7 @@ fn coordinator() -> Tls {
     let identity =
         Identity { platform: platform.clone(), role: Role::Coordinator, id: id.clone(), name: id.clone() };
     let key = NodeKey::generate().unwrap();
-    let issued = ca.issue(&key.csr(&id).unwrap(), &identity, LEAF_LIFE, clock.now_ms()).unwrap();
+    let issued = ca.issue(&key.csr(&id).unwrap(), &identity, LEAF_LIFETIME, clock.now_ms()).unwrap();
     let credentials = Credentials::new(&key, &issued.pem, ca.pem()).unwrap();
     let trust = Arc::new(Trust::new(platform, &[ca.pem()]).unwrap());
     Tls::new(Some(credentials), trust, Arc::default(), clock)

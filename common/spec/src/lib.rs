@@ -23,7 +23,7 @@ mod yaml;
 
 pub use foreign::{field_hint, foreign_file, meant_for};
 pub use library_errors::plain;
-pub use limits::{MISTAKES_MAX, SERVICES_MAX, SPEC_LEN_MAX};
+pub use limits::{DIAGNOSTICS_MAX, SERVICES_MAX, SPEC_LEN_MAX};
 pub use parse::{Parsed, parse, parse_document, parse_with_kinds};
 pub use phase::Phase;
 pub use places::Places;

@@ -25,7 +25,7 @@ pub const DEPTH_MAX: usize = 40;
 pub const KEY_LEN_MAX: usize = 256;
 
 /// The maximum number of errors reported at once.
-pub const MISTAKES_MAX: usize = 100;
+pub const DIAGNOSTICS_MAX: usize = 100;
 
 /// The maximum number of characters of a message or path that are shown.
 pub const TEXT_SHOWN: usize = 300;

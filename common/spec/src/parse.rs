@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::library_errors::{missing_field, plain, unknown_word};
-use crate::limits::MISTAKES_MAX;
+use crate::limits::DIAGNOSTICS_MAX;
 use crate::places::Places;
 use crate::spelling::{self, SchemaOf};
 use crate::suggest::nearest;
@@ -60,7 +60,7 @@ pub fn parse_with_kinds(yaml: &str, kinds: SchemaOf<'_>) -> Result<Parsed, Vec<D
 
 fn first(mut found: Vec<Diagnostic>) -> Vec<Diagnostic> {
     found.sort_by_key(|diagnostic| (diagnostic.line, diagnostic.column));
-    found.truncate(MISTAKES_MAX);
+    found.truncate(DIAGNOSTICS_MAX);
     found
 }
 
@@ -277,7 +277,7 @@ mod tests {
         let services = |line| format!("muster: 1\nplatform: p\nservices:\n{}", many(line));
         assert_eq!(one(&services("{kind: app}")).message, "too many services (9000); the limit is 500");
         for line in ["", "7"] {
-            assert_eq!(parse(&services(line)).unwrap_err().len(), MISTAKES_MAX);
+            assert_eq!(parse(&services(line)).unwrap_err().len(), DIAGNOSTICS_MAX);
         }
         let subnets = (0..600).map(|n| format!("  a{n}: {{subnet: 10.0.0.0/24}}\n")).collect::<String>();
         let found = one(&format!("muster: 1\nplatform: p\nnetworks:\n{subnets}"));

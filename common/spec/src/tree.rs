@@ -3,7 +3,7 @@
 use muster_model::view::Diagnostic;
 use serde_json::{Map, Value};
 
-use crate::limits::{KEY_LEN_MAX, MISTAKES_MAX};
+use crate::limits::{KEY_LEN_MAX, DIAGNOSTICS_MAX};
 use crate::places::{Places, shorten};
 use crate::variables;
 
@@ -155,7 +155,7 @@ impl Walk {
     }
 
     fn report(&mut self, place: &Places, message: &str, help: &str) -> Value {
-        if self.found.len() < MISTAKES_MAX {
+        if self.found.len() < DIAGNOSTICS_MAX {
             let path = shorten(&self.path.join("."));
             self.found.push(Diagnostic { path, ..place.diagnostic("", message, help) });
         }

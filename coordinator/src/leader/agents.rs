@@ -38,7 +38,7 @@ impl Leader {
         for (host, session) in self.parts.sessions.views() {
             // Wait until the state has recorded this run of the agent.
             let row = state.hosts.get(&host);
-            let row = row.filter(|row| row.is_attended() && row.boot.as_ref() == Some(&session.boot));
+            let row = row.filter(|row| row.receives_plans() && row.boot.as_ref() == Some(&session.boot));
             // Compare generations first, because building a plan is expensive.
             if row.is_none_or(|row| session.sent == Generation { incarnation, counter: row.plan_counter }) {
                 continue;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_core::facts::needed_secrets;
-use muster_core::kind::GETS_TO_KNOW;
+use muster_core::kind::NEW_LEADER_GRACE;
 use muster_core::observe::liveness::{down_since, seen_since};
 use muster_core::plan::Plans;
 use muster_core::plan::certificates::{is_certificate, needed_certificates};
@@ -117,7 +117,7 @@ impl Leader {
         let adjusted =
             if led < grace { down_since(&state, at) } else { self.parts.time.corrected(&state, began) };
         let state = adjusted.map_or(state, Arc::new);
-        let known = led >= Duration::from_millis(GETS_TO_KNOW.0);
+        let known = led >= Duration::from_millis(NEW_LEADER_GRACE.0);
         if known { state } else { seen_since(&state, at).map_or(state, Arc::new) }
     }
 

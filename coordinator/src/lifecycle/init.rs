@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use muster_model::ids::Name;
 use muster_proto::identity as pb;
 use muster_proto::identity::identity_client::IdentityClient;
-use muster_runtime::ca::{Ca, LEAF_LIFE};
+use muster_runtime::ca::{Ca, LEAF_LIFETIME};
 use muster_runtime::clock::SystemClock;
 use muster_runtime::context::Context;
 use muster_runtime::dial::{self, Endpoints};
@@ -122,7 +122,7 @@ pub fn import_instructions(context: &Path) -> String {
 #[must_use]
 pub fn certificate_life() -> Duration {
     let value = std::env::var("MUSTER_CERTIFICATE_LIFE_S").ok().and_then(|text| text.parse().ok());
-    value.map_or(LEAF_LIFE, Duration::from_secs)
+    value.map_or(LEAF_LIFETIME, Duration::from_secs)
 }
 
 /// Options of [`join`].

@@ -482,7 +482,7 @@ mod tests {
         let mut after = before.clone();
         let new = NewCa {
             pem: next.pem().to_owned(),
-            vouched: former.vouch_for(&next, &shop(), later).unwrap(),
+            vouched: former.cross_sign(&next, &shop(), later).unwrap(),
             former: former.pem().to_owned(),
             sealed: sealed(&next),
         };

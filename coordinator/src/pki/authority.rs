@@ -11,7 +11,7 @@ use muster_core::state::command::{Caller, Command, CommandKind, NewCa};
 use muster_core::state::{CertificateNote, State};
 use muster_model::ca::mark;
 use muster_model::time::{Millis, Timestamp};
-use muster_runtime::ca::{Ca, Issued, LEAF_LIFE, SERIAL_LEN};
+use muster_runtime::ca::{Ca, Issued, LEAF_LIFETIME, SERIAL_LEN};
 use muster_runtime::certificate::{CaFacts, PeerCertificate};
 use muster_runtime::clock::SharedClock;
 use muster_runtime::identity::Identity;
@@ -158,7 +158,7 @@ impl Authority {
         let sealed = self.seal.seal(next.key_pem().expose().as_bytes(), bound_to(CA_KEY))?;
         Ok(CommandKind::BeginCaRotation(Box::new(NewCa {
             pem: next.pem().to_owned(),
-            vouched: former.vouch_for(&next, platform, now)?,
+            vouched: former.cross_sign(&next, platform, now)?,
             former: former.pem().to_owned(),
             sealed: STANDARD.encode(sealed),
         })))
@@ -297,7 +297,7 @@ fn former_cas(state: &State, seal: &SealKey, now_ms: u64) -> Result<Secret<Vec<u
 
 /// Whether a certificate from a CA that was replaced at this time can still be valid.
 fn outlives(replaced: Timestamp, now_ms: u64) -> bool {
-    now_ms < replaced.after(LEAF_LIFE.into()).0
+    now_ms < replaced.after(LEAF_LIFETIME.into()).0
 }
 
 /// Signs a certificate with the state's CA for a stopped coordinator whose `own` CA is older, without recording it. Returns

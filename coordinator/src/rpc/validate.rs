@@ -10,7 +10,7 @@ use muster_model::ids::Name;
 use muster_model::spec::PlatformSpec;
 use muster_model::view::Diagnostic;
 use muster_spec::catalog::{SUPPLIED_LEN_MAX, Supplied};
-use muster_spec::{MISTAKES_MAX, Parsed, Places, nearest};
+use muster_spec::{DIAGNOSTICS_MAX, Parsed, Places, nearest};
 use tonic::Status;
 
 /// Parses and validates a spec file. Returns the spec with the source positions of its fields.
@@ -53,7 +53,7 @@ pub fn check(Parsed { spec, places }: Parsed, options: &Options<'_>) -> Result<P
     let mut found = Vec::new();
     for (name, service) in &spec.services {
         // Stop early: spelling suggestions are expensive, and a file can have thousands of errors.
-        if found.len() >= MISTAKES_MAX {
+        if found.len() >= DIAGNOSTICS_MAX {
             break;
         }
         let Some(kind) = kinds::kind(service.kind.as_str()) else {
@@ -71,7 +71,7 @@ pub fn check(Parsed { spec, places }: Parsed, options: &Options<'_>) -> Result<P
         return Ok(Parsed { spec, places });
     }
     found.sort_by_key(|diagnostic| (diagnostic.line, diagnostic.column));
-    found.truncate(MISTAKES_MAX);
+    found.truncate(DIAGNOSTICS_MAX);
     Err(found)
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use muster_model::plan::{
-    ANSWER_LEN_MAX, HttpAsk, RespAsk, RespCall, RespKeep, S3Ask, S3What, SqlAsk, SqlEngine,
+    ANSWER_LEN_MAX, HttpAsk, RespAsk, RespCall, RespKeep, S3Ask, S3Operation, SqlAsk, SqlEngine,
 };
 use muster_property::{Target as Property, bytes, json};
 use muster_runtime::net::Listener;
@@ -112,9 +112,9 @@ fn arbitrary_http_responses_are_handled() {
             &[reply.to_vec()],
         );
         let s3 = |what| Ask::S3(S3Ask { port: engine.port, user: "u".to_owned(), secret: None, what });
-        engine.answer(s3(S3What::Status), &[reply.to_vec()]);
-        engine.answer(s3(S3What::Canary { bucket: "b".to_owned() }), &[reply.to_vec()]);
-        engine.answer(s3(S3What::Heal { token: None, except: String::new() }), &[reply.to_vec()]);
+        engine.answer(s3(S3Operation::Status), &[reply.to_vec()]);
+        engine.answer(s3(S3Operation::Canary { bucket: "b".to_owned() }), &[reply.to_vec()]);
+        engine.answer(s3(S3Operation::Heal { token: None, except: String::new() }), &[reply.to_vec()]);
     };
     property.holds(bytes::damaged(property.seeds()), |reply| all(&reply));
     property.replay(all);
@@ -136,9 +136,9 @@ fn arbitrary_json_bodies_are_handled() {
         let found = engine.answer(range, &reply);
         assert!(!found.ok || found.body.len() == ANSWER_LEN_MAX || found.body.starts_with('{'));
         let s3 = |what| Ask::S3(S3Ask { port: engine.port, user: "u".to_owned(), secret: None, what });
-        let told = engine.answer(s3(S3What::Status), &reply);
+        let told = engine.answer(s3(S3Operation::Status), &reply);
         assert!(!told.ok || told.body.len() == ANSWER_LEN_MAX || told.body.starts_with('{'));
-        let heal = S3What::Heal { token: Some("t".to_owned()), except: "canary".to_owned() };
+        let heal = S3Operation::Heal { token: Some("t".to_owned()), except: "canary".to_owned() };
         engine.answer(s3(heal), &reply);
     });
 }

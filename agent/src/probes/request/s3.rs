@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use muster_model::observed::Answer;
-use muster_model::plan::{S3Ask, S3What};
+use muster_model::plan::{S3Ask, S3Operation};
 use muster_runtime::clock::SystemClock;
 use serde_json::{Value, json};
 
@@ -32,23 +32,23 @@ pub(super) async fn ask(target: &Target, ask: &S3Ask, limit: Duration) -> Result
     };
     let text = |body: String| Answer { ok: true, code: Some(200), body };
     match &ask.what {
-        S3What::Canary { bucket } => canary(&caller, bucket).await.map(text),
-        S3What::Status => info(&caller).await.map(|info| text(status(&info).to_string())),
-        S3What::DeploymentId => {
+        S3Operation::Canary { bucket } => canary(&caller, bucket).await.map(text),
+        S3Operation::Status => info(&caller).await.map(|info| text(status(&info).to_string())),
+        S3Operation::DeploymentId => {
             let info = info(&caller).await?;
             info["deploymentID"]
                 .as_str()
                 .map(|id| text(id.to_owned()))
                 .ok_or_else(|| "the response has no deployment id".to_owned())
         }
-        S3What::Request { method, path, body } => {
+        S3Operation::Request { method, path, body } => {
             caller.call(method, path, body.as_bytes().to_vec()).await.map(told)
         }
-        S3What::Heal { token: None, .. } => s3_heal::begin(&caller).await.map(text),
-        S3What::Heal { token: Some(token), except } => {
+        S3Operation::Heal { token: None, .. } => s3_heal::begin(&caller).await.map(text),
+        S3Operation::Heal { token: Some(token), except } => {
             s3_heal::follow(&caller, token, except, limit).await.map(text)
         }
-        S3What::ImportUsers(users) => s3_users::import(&caller, users, &target.secrets).await.map(told),
+        S3Operation::ImportUsers(users) => s3_users::import(&caller, users, &target.secrets).await.map(told),
     }
 }
 
@@ -179,7 +179,7 @@ mod tests {
             launcher: false,
             secrets: Arc::new(secrets),
         };
-        let what = S3What::Canary { bucket: "canary".to_owned() };
+        let what = S3Operation::Canary { bucket: "canary".to_owned() };
         let ask = S3Ask { port, user: "muster".to_owned(), secret: Some("s3/root".to_owned()), what };
         tokio::join!(super::ask(&target, &ask, Duration::from_secs(5)), serve(listener, lies, requests))
     }

@@ -59,13 +59,13 @@ pub struct S3Ask {
     /// default login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
-    pub what: S3What,
+    pub what: S3Operation,
 }
 
 /// The operation of an S3 request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum S3What {
+pub enum S3Operation {
     /// Writes an object through this server, reads it back, compares and deletes it.
     Canary {
         /// Created if it does not exist.

@@ -17,7 +17,7 @@ use tower::Service;
 use super::*;
 use crate::access::{self, AccessTable, Revocations, Rule};
 use crate::audit::Audit;
-use crate::ca::{Ca, LEAF_LIFE};
+use crate::ca::{Ca, LEAF_LIFETIME};
 use crate::clock::{Clock, ManualClock, SharedClock};
 use crate::dial::{self, Endpoints};
 use crate::error_code::{self, ErrorCode};
@@ -117,7 +117,7 @@ impl World {
         let now = crate::clock::SystemClock::shared().now_ms();
         let clock = Arc::new(ManualClock::new(now));
         let ca = Ca::create(&name("shop"), now).unwrap();
-        let server = tls(&ca, &clock, Some(issue(&ca, &clock, Role::Coordinator, LEAF_LIFE)));
+        let server = tls(&ca, &clock, Some(issue(&ca, &clock, Role::Coordinator, LEAF_LIFETIME)));
         let (revoked, heard) = (Arc::<Revoked>::default(), Arc::<Heard>::default());
         let rows = [
             (ANYONE, Rule::anyone()),
@@ -147,7 +147,7 @@ impl World {
     }
 
     fn client(&self, role: Role) -> Tls {
-        self.tls(Some(issue(&self.ca, &self.clock, role, LEAF_LIFE)))
+        self.tls(Some(issue(&self.ca, &self.clock, role, LEAF_LIFETIME)))
     }
 
     fn channel(&self, tls: &Tls) -> Channel {
@@ -274,7 +274,7 @@ async fn each_role_may_call_what_its_row_says_and_nothing_else() {
 async fn an_untrusted_client_is_rejected_and_audited() {
     let world = World::new(Limits::default()).await;
     let other = Ca::create(&name("shop"), world.clock.now_ms()).unwrap();
-    let stranger = world.tls(Some(issue(&other, &world.clock, Role::Admin, LEAF_LIFE)));
+    let stranger = world.tls(Some(issue(&other, &world.clock, Role::Admin, LEAF_LIFETIME)));
     assert!(call(&world.channel(&stranger), ANYONE).await.is_err());
     assert!(world.heard("BadSignature"));
 }
@@ -305,8 +305,8 @@ async fn rotation_leaves_sessions_alone_and_shows_the_new_certificate_to_the_nex
     let client = world.client(Role::Agent);
     let mut session = Session::open(&world.channel(&client)).await;
     assert!(session.echo().await);
-    client.rotate(issue(&world.ca, &world.clock, Role::Agent, LEAF_LIFE));
-    let next = issue(&world.ca, &world.clock, Role::Coordinator, LEAF_LIFE);
+    client.rotate(issue(&world.ca, &world.clock, Role::Agent, LEAF_LIFETIME));
+    let next = issue(&world.ca, &world.clock, Role::Coordinator, LEAF_LIFETIME);
     let serial = next.certificate().serial.clone();
     world.server.rotate(next);
     assert!(session.echo().await);

@@ -9,7 +9,7 @@ use rustls::pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
-use crate::ca::{Ca, LEAF_LIFE};
+use crate::ca::{Ca, LEAF_LIFETIME};
 use crate::clock::ManualClock;
 use crate::identity::{Identity, Role};
 use crate::keys::NodeKey;
@@ -27,7 +27,7 @@ fn identity(role: Role) -> Identity {
 
 fn credentials(ca: &Ca, role: Role) -> Credentials {
     let key = NodeKey::generate().unwrap();
-    let issued = ca.issue(&key.csr(&name("x1")).unwrap(), &identity(role), LEAF_LIFE, NOW).unwrap();
+    let issued = ca.issue(&key.csr(&name("x1")).unwrap(), &identity(role), LEAF_LIFETIME, NOW).unwrap();
     Credentials::new(&key, &issued.pem, ca.pem()).unwrap()
 }
 
@@ -191,7 +191,7 @@ async fn self_signed_and_signed_by_a_leaf_are_refused() {
     // An agent's certificate, sent as an intermediate, signs an admin certificate.
     let agent_key = NodeKey::generate().unwrap();
     let agent =
-        world.ca.issue(&agent_key.csr(&name("x1")).unwrap(), &identity(Role::Agent), LEAF_LIFE, NOW).unwrap();
+        world.ca.issue(&agent_key.csr(&name("x1")).unwrap(), &identity(Role::Agent), LEAF_LIFETIME, NOW).unwrap();
     let false_ca = Ca::from_pem(&agent.pem, &agent_key.pem()).unwrap();
     let error = world.meet(&world.client(Some(credentials(&false_ca, Role::Admin)))).await.0.unwrap_err();
     assert!(error.contains("EndEntityUsedAsCa"), "{error}");
@@ -261,7 +261,7 @@ async fn a_joining_node_trusts_only_the_pinned_ca() {
     // The right CA certificate, copied into the chain of a leaf that it did not sign.
     let key = NodeKey::generate().unwrap();
     let csr = key.csr(&name("x1")).unwrap();
-    let forged = other.issue(&csr, &identity(Role::Coordinator), LEAF_LIFE, NOW).unwrap();
+    let forged = other.issue(&csr, &identity(Role::Coordinator), LEAF_LIFETIME, NOW).unwrap();
     for chain in [vec![&*forged.pem, world.ca.pem()], vec![&*forged.pem, other.pem(), world.ca.pem()]] {
         let liar = world.client(Some(forge(&key, &chain)));
         assert!(handshake(&liar, right.clone()).await.1.unwrap_err().contains("BadSignature"));
@@ -290,8 +290,8 @@ async fn the_ca_may_be_changed_with_an_overlap() {
 /// A certificate from the new CA with the previous CA's cross-certificate, as issued during a rotation.
 fn vouched(before: &Ca, next: &Ca, role: Role) -> Credentials {
     let key = NodeKey::generate().unwrap();
-    let issued = next.issue(&key.csr(&name("x1")).unwrap(), &identity(role), LEAF_LIFE, NOW).unwrap();
-    let word = before.vouch_for(next, &name("shop"), NOW).unwrap();
+    let issued = next.issue(&key.csr(&name("x1")).unwrap(), &identity(role), LEAF_LIFETIME, NOW).unwrap();
+    let word = before.cross_sign(next, &name("shop"), NOW).unwrap();
     let cas = [next.pem(), before.pem()].concat();
     Credentials::new(&key, &[issued.pem, word].concat(), &cas).unwrap()
 }
@@ -327,7 +327,7 @@ fn only_a_certificate_of_the_ca_that_signs_follows_a_rotation() {
     let bundle = [next.pem(), before.pem()].concat();
     assert_eq!(vouched(&before, &next, Role::Agent).ca(), muster_model::ca::mark(&bundle));
     let key = NodeKey::generate().unwrap();
-    let old = before.issue(&key.csr(&name("x1")).unwrap(), &identity(Role::Agent), LEAF_LIFE, NOW).unwrap();
+    let old = before.issue(&key.csr(&name("x1")).unwrap(), &identity(Role::Agent), LEAF_LIFETIME, NOW).unwrap();
     assert_eq!(Credentials::new(&key, &old.pem, &bundle).unwrap().ca(), "");
 }
 
@@ -336,7 +336,7 @@ fn a_certificate_for_another_key_is_not_ours() {
     let ca = Ca::create(&name("shop"), NOW).unwrap();
     let key = NodeKey::generate().unwrap();
     let csr = key.csr(&name("x1")).unwrap();
-    let issued = ca.issue(&csr, &identity(Role::Agent), LEAF_LIFE, NOW).unwrap();
+    let issued = ca.issue(&csr, &identity(Role::Agent), LEAF_LIFETIME, NOW).unwrap();
     let other = NodeKey::generate().unwrap();
     assert!(matches!(Credentials::new(&other, &issued.pem, ca.pem()), Err(CredentialsError::OtherKey(_))));
 }

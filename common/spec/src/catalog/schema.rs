@@ -10,7 +10,7 @@ use serde_json::{Map, Number, Value, json};
 use super::COMMON_FIELDS;
 use super::manifest::{Check, require};
 use crate::foreign::{field_hint, meant_for};
-use crate::limits::MISTAKES_MAX;
+use crate::limits::DIAGNOSTICS_MAX;
 use crate::suggest::nearest;
 
 /// Longest string unless `maxLength` says otherwise, in characters.
@@ -188,7 +188,7 @@ impl Schema {
         for (key, schema, item) in self.below(value) {
             found.extend(schema.check(item, &join(path, &key)));
         }
-        found.truncate(MISTAKES_MAX);
+        found.truncate(DIAGNOSTICS_MAX);
         found
     }
 
@@ -286,7 +286,7 @@ impl Schema {
         let mut known: Vec<&str> = self.properties.keys().map(String::as_str).collect();
         known.extend(COMMON_FIELDS.into_iter().filter(|_| path.is_empty()));
         let unknown: Vec<&String> =
-            map.keys().filter(|key| self.field(key).is_none()).take(MISTAKES_MAX).collect();
+            map.keys().filter(|key| self.field(key).is_none()).take(DIAGNOSTICS_MAX).collect();
         let mut found = Vec::new();
         for key in &unknown {
             let help = nearest(key, known.iter().copied()).map(|near| format!("did you mean `{near}`?"));

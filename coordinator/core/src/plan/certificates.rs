@@ -46,7 +46,7 @@ pub fn is_certificate(state: &State, secret: &str) -> bool {
 
 /// The services whose certificates were not signed by the current CA.
 #[must_use]
-pub fn of_another_ca(state: &State) -> Vec<Name> {
+pub fn signed_by_previous_ca(state: &State) -> Vec<Name> {
     let wanted =
         state.services.iter().filter(|(_, service)| service.removing.is_none() && shows_one(service));
     let old = |name: &Name| {

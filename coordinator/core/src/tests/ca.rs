@@ -3,7 +3,7 @@
 use muster_model::ca::mark;
 
 use super::*;
-use crate::plan::certificates::{needed_certificates, of_another_ca};
+use crate::plan::certificates::{needed_certificates, signed_by_previous_ca};
 use crate::state::command::NewCa;
 use crate::state::{CA_KEY, CaFollower, CaRow, CertificateNote};
 
@@ -125,10 +125,10 @@ fn services_get_a_certificate_of_the_new_ca_before_the_end_and_no_member_is_rest
         world.must(follow(follower, &mark("B\nA\n")));
     }
     world.run_for(Millis::seconds(5));
-    assert_eq!(of_another_ca(&world.state), [name("pg-main")]);
+    assert_eq!(signed_by_previous_ca(&world.state), [name("pg-main")]);
     assert!(rotates(&world), "a service's certificate is of the old CA");
     make(&mut world);
-    assert_eq!(of_another_ca(&world.state), []);
+    assert_eq!(signed_by_previous_ca(&world.state), []);
     world.run_for(Millis::seconds(5));
     assert!(!rotates(&world));
     assert_eq!(world.restarts.len(), restarts);

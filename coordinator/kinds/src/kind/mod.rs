@@ -58,7 +58,7 @@ pub use fencing::{Fencing, HostLoss, Promotion};
 pub use layout::{Apart, Child, HostPort, Layout, SecretNeed};
 pub use lifecycle::{Lifecycle, UpdateStep};
 pub use monitor::Monitor;
-pub use parts::{GETS_TO_KNOW, REPLACE_DATA_AFTER, fails_independently, why_not_ready};
+pub use parts::{NEW_LEADER_GRACE, REPLACE_DATA_AFTER, fails_independently, why_not_ready};
 pub use policy::{Affinity, Policy, Standby};
 pub use procedure::{ProcedureStep, Procedures};
 pub use provider::{CONSOLE, Endpoint, Provider};

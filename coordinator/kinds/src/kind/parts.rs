@@ -19,7 +19,7 @@ use super::settings::Fields;
 use super::{MemberFacts, Peer, Problem, ServiceFacts, UpdateStep};
 
 /// How long a new leader applies `liveness::seen_since`. It must cover the longest wait for a member before a decision.
-pub const GETS_TO_KNOW: Millis = Millis::seconds(180);
+pub const NEW_LEADER_GRACE: Millis = Millis::seconds(180);
 
 /// The members' slots, separated by commas.
 pub fn slots<'a>(members: impl Iterator<Item = &'a MemberFacts>) -> String {

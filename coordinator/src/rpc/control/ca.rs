@@ -1,6 +1,6 @@
 //! `muster ca`: lists the trusted CAs and starts a rotation.
 
-use muster_core::plan::certificates::of_another_ca;
+use muster_core::plan::certificates::signed_by_previous_ca;
 use muster_core::query::certificates;
 use muster_core::state::command::CommandKind;
 use muster_core::state::{CaFollower, State};
@@ -91,5 +91,5 @@ fn waits(state: &State) -> Vec<CaWait> {
         why: "still presents a certificate from the previous CA".to_owned(),
     };
     let waited: Vec<CaFollower> = state.ca_waits_for();
-    waited.iter().map(one).chain(of_another_ca(state).into_iter().map(service)).collect()
+    waited.iter().map(one).chain(signed_by_previous_ca(state).into_iter().map(service)).collect()
 }

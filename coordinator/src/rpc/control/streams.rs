@@ -63,7 +63,7 @@ fn reachable(state: &State, slot: &Slot, id: Option<MemberId>) -> Result<(Member
     let found = id.and_then(|id| Some((id, state.members.get(&id).filter(|member| member.slot == *slot)?)));
     let (id, member) = found.ok_or_else(|| Status::not_found(format!("there is no member in {slot}")))?;
     // Not "unavailable": the client would retry that, and blame the coordinators.
-    if let Some(host) = state.hosts.get(&member.host).filter(|host| !host.is_attended()) {
+    if let Some(host) = state.hosts.get(&member.host).filter(|host| !host.receives_plans()) {
         let what = format!(
             "host {} is down, so {slot} is unreachable; `muster ps` lists the other members",
             host.name

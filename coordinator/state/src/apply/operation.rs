@@ -12,7 +12,7 @@ use super::{
     PLATFORM, Refusal, acts, event, fresh, operation_event, reason, refusals, storable, unfit, unknown,
 };
 use crate::model::drill::{DrillProgress, DrillStep};
-use crate::model::procedure::{OPERATORS_WORD, ProcedureProgress};
+use crate::model::procedure::{OPERATOR_CONFIRMATION, ProcedureProgress};
 use crate::state::command::{Act, Advance, LogMeta, Rejected, TaskDraft, Verb};
 use crate::state::format::{FORMAT_4, FORMAT_5};
 use crate::state::{
@@ -408,9 +408,9 @@ pub fn steer(
             operation.deadline = None;
             // Drop the task results, which may have caused the pause. Keep the operator's confirmations.
             let mut answers = operation.procedure.take().map(|progress| progress.answers).unwrap_or_default();
-            answers.retain(|(label, _)| label == OPERATORS_WORD);
+            answers.retain(|(label, _)| label == OPERATOR_CONFIRMATION);
             answers.drain(..answers.len().saturating_sub(CONFIRMATIONS_MAX - 1));
-            answers.push((OPERATORS_WORD.to_owned(), TaskOutcome::Done { answer: asked.reason.identity() }));
+            answers.push((OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: asked.reason.identity() }));
             let procedure = matches!(operation.step, Step::Procedure { .. });
             operation.procedure = procedure.then(|| Box::new(ProcedureProgress { asked: None, answers }));
             if matches!(operation.step, Step::Settle { .. } | Step::Switching { .. }) {

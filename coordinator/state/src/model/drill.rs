@@ -44,7 +44,7 @@ pub struct DrillSpec {
     pub fault: Fault,
     /// Who injects the fault.
     #[serde(default, skip_serializing_if = "is_agent")]
-    pub by: Hand,
+    pub by: Injector,
     /// How long the fault lasts: a killed container is not restarted, and a frozen one stays frozen. With `0s`, a killed
     /// container follows the normal restart policy.
     #[serde(default = "no_time")]
@@ -132,7 +132,7 @@ pub enum Fault {
 /// Who injects a drill's fault.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Hand {
+pub enum Injector {
     /// The agent of the target's host injects the fault and reverts it.
     #[default]
     Agent,
@@ -141,8 +141,8 @@ pub enum Hand {
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_agent(by: &Hand) -> bool {
-    *by == Hand::Agent
+fn is_agent(by: &Injector) -> bool {
+    *by == Injector::Agent
 }
 
 /// The limits that a drill must meet to pass.
@@ -208,7 +208,7 @@ impl DrillSpec {
     /// An agent injects a fault into its host, which can affect other services too.
     #[must_use]
     pub fn takes_a_host(&self) -> bool {
-        self.fault.is_host_fault() && self.by == Hand::Agent
+        self.fault.is_host_fault() && self.by == Injector::Agent
     }
 
     /// The first validation error, if there is one.
@@ -234,7 +234,7 @@ impl DrillSpec {
         if self.load.is_some_and(|load| !(LOAD_MIN.0..=LOAD_MAX.0).contains(&load.0)) {
             return Some(("load", format!("`load` must be {LOAD_MIN} to {LOAD_MAX} (per second)")));
         }
-        if self.by == Hand::Outside && !self.fault.kills_host() {
+        if self.by == Injector::Outside && !self.fault.kills_host() {
             return Some((
                 "by",
                 "`by: outside` requires `fault: kill-host` or `kill-gateway-host`".to_owned(),

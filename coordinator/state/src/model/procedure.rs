@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The label of an operator's confirmation among a procedure's results. Its value identifies the reason for the pause.
 /// Resuming discards all results except these.
-pub const OPERATORS_WORD: &str = "operator";
+pub const OPERATOR_CONFIRMATION: &str = "operator";
 
 /// Multi-step work that a kind has requested.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

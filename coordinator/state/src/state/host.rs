@@ -118,7 +118,7 @@ impl Host {
 
     /// Its agent gets plans and requests. An impaired host may need a new plan to recover.
     #[must_use]
-    pub fn is_attended(&self) -> bool {
+    pub fn receives_plans(&self) -> bool {
         self.is_up() || self.impaired.is_some()
     }
 

@@ -262,7 +262,7 @@ impl Member {
     /// Safety: otherwise a container that exited just before a stop was ordered would confirm that stop, although its agent,
     /// which does not have the order yet, restarts it.
     #[must_use]
-    pub fn obeys(&self) -> bool {
+    pub fn is_observed_under_current_plan(&self) -> bool {
         self.observed.is_some() && self.told.is_some_and(|told| self.seen_under >= told)
     }
 
@@ -271,13 +271,13 @@ impl Member {
     #[must_use]
     pub fn is_halted(&self) -> bool {
         let rests = self.observed.as_ref().is_some_and(|seen| seen.stopped && !seen.running);
-        !self.started && rests && self.obeys()
+        !self.started && rests && self.is_observed_under_current_plan()
     }
 
     /// For a host in maintenance: whether its agent has the plan for that, and confirms that the member is stopped.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
-        self.obeys() && self.observed.as_ref().is_some_and(|seen| seen.stopped && !seen.running)
+        self.is_observed_under_current_plan() && self.observed.as_ref().is_some_and(|seen| seen.stopped && !seen.running)
     }
 
     /// Whether it should run, but its agent reports that it cannot create the container.
@@ -285,7 +285,7 @@ impl Member {
     pub fn is_missing(&self) -> bool {
         let refused = |seen: &Observed| seen.container_hash.is_empty() && !seen.running && !seen.stopped;
         self.started
-            && self.obeys()
+            && self.is_observed_under_current_plan()
             && self.observed.as_ref().is_some_and(|seen| refused(seen) && !seen.detail.is_empty())
     }
 
@@ -293,14 +293,14 @@ impl Member {
     #[must_use]
     pub fn has_lost_data(&self) -> bool {
         let lost = |seen: &Observed| !seen.running && !seen.stopped && seen.has(MemberFlag::VolumeLost);
-        self.started && self.obeys() && self.observed.as_ref().is_some_and(lost)
+        self.started && self.is_observed_under_current_plan() && self.observed.as_ref().is_some_and(lost)
     }
 
     /// Whether its previous container still serves, because the agent cannot create the desired one.
     #[must_use]
     pub fn is_kept(&self) -> bool {
         let serves = |seen: &Observed| seen.running && seen.ready && !seen.successor.is_empty();
-        self.seen().is_none() && self.obeys() && self.observed.as_ref().is_some_and(serves)
+        self.seen().is_none() && self.is_observed_under_current_plan() && self.observed.as_ref().is_some_and(serves)
     }
 
     /// The name of the guard that keeps its agent from stopping it.

@@ -12,7 +12,7 @@ use muster_model::network::{
 use muster_model::plan::{
     Act, ActionSpec, Ask, Attachment, FileSpec, Guard, HostPlan, HttpAsk, Limits, MemberPlan, OnChange, Once,
     PortSpec, Predicate, Probe, ProbeSpec, ReleaseSpec, Rendered, RespAsk, RespCall, RespKeep, Run, S3Ask,
-    S3User, S3What, SqlAsk, SqlEngine, StopSpec, Task, TaskKind, TmpfsSpec, UserIds, VolumeSpec,
+    S3User, S3Operation, SqlAsk, SqlEngine, StopSpec, Task, TaskKind, TmpfsSpec, UserIds, VolumeSpec,
 };
 use muster_model::plan::{Links, VirtualAddress};
 use muster_model::spec::Egress;
@@ -106,8 +106,8 @@ fn resp() -> RespAsk {
     RespAsk { port: 6379, user: "muster".to_owned(), secret: "cache/muster".to_owned(), calls }
 }
 
-fn s3(what: S3What) -> S3Ask {
-    let secret = (what != S3What::Status).then(|| "files/root".to_owned());
+fn s3(what: S3Operation) -> S3Ask {
+    let secret = (what != S3Operation::Status).then(|| "files/root".to_owned());
     S3Ask { port: 9000, user: "root".to_owned(), secret, what }
 }
 
@@ -132,19 +132,19 @@ fn first_asks() -> Vec<Ask> {
 fn present_asks() -> Vec<Ask> {
     let user =
         S3User { name: "app".to_owned(), secret: "files/app".to_owned(), policy: "readwrite".to_owned() };
-    let request = |body: &str| S3What::Request {
+    let request = |body: &str| S3Operation::Request {
         method: "PUT".to_owned(),
         path: "/bucket?versioning".to_owned(),
         body: body.to_owned(),
     };
-    let heal = |token| S3What::Heal { token, except: "canary".to_owned() };
+    let heal = |token| S3Operation::Heal { token, except: "canary".to_owned() };
     let of_s3 = [
-        S3What::Canary { bucket: "canary".to_owned() },
-        S3What::Status,
-        S3What::DeploymentId,
+        S3Operation::Canary { bucket: "canary".to_owned() },
+        S3Operation::Status,
+        S3Operation::DeploymentId,
         request(""),
         request("<x/>"),
-        S3What::ImportUsers(vec![user]),
+        S3Operation::ImportUsers(vec![user]),
         heal(None),
         heal(Some("t0".to_owned())),
     ];
@@ -164,7 +164,7 @@ fn first_acts() -> Vec<Act> {
 }
 
 fn present_acts() -> Vec<Act> {
-    vec![Act::Resp(resp()), Act::S3(s3(S3What::DeploymentId))]
+    vec![Act::Resp(resp()), Act::S3(s3(S3Operation::DeploymentId))]
 }
 
 fn probe(ask: Ask) -> Probe {
