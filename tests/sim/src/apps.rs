@@ -20,20 +20,20 @@ use self::checks::Checks;
 use crate::engines::{GATEWAY, POSTGRES};
 use crate::operators;
 use crate::oracle::unfinished;
-use crate::scenario::{Failure, Tally, end_faults, fault, outcome};
+use crate::scenario::{Failure, RunStats, end_faults, fault, outcome};
 use crate::uses::APP;
-use crate::world::{Weather, World, host_id, name};
+use crate::world::{MessageFaults, World, host_id, name};
 
 const MIGRATION: &str = "web-migrate";
 const CRON: &str = "web-tidy";
 const PORT: u16 = 3000;
-/// The lengths of the phases, and the time in which everything must come right, in milliseconds.
+/// The lengths of the phases, and the deadline for convergence, in milliseconds.
 const UPDATES: u64 = 120_000;
 const FAULTS: u64 = 120_000;
 const REPAIR: u64 = 400_000;
 /// The time for a replacement, or for an update, while a host is down.
 const OUTAGE: u64 = 150_000;
-/// Everything must stay right for this long, so that no older plan is on its way.
+/// How long the platform must stay converged, so that no older plan is still in transit.
 const QUIET: u64 = 5_000;
 
 /// One seed.
@@ -52,7 +52,7 @@ struct Run {
 ///
 /// # Errors
 /// An invariant was broken, or the platform did not recover.
-pub fn run(seed: u64) -> Result<Tally, Failure> {
+pub fn run(seed: u64) -> Result<RunStats, Failure> {
     let world = World::new(seed, 3 + (seed % 2) as usize, None);
     let (database, replicas) = (seed % 4 >= 2, 1 + (seed % 3) as u32);
     let mut run =
@@ -86,7 +86,7 @@ impl Run {
                 fault(&mut run.world, false, 0);
             }
             if run.world.rng.chance(100) {
-                run.meddle();
+                run.act_randomly();
             }
         })?;
         let repaired = self.repair()?;
@@ -134,8 +134,8 @@ impl Run {
 
     fn bad_weather(&mut self) {
         let rng = &mut self.world.rng;
-        self.world.weather =
-            Weather { lost: rng.below(200), doubled: rng.below(200), delay: rng.between(50, 1_000) };
+        self.world.message_faults =
+            MessageFaults { lost: rng.below(200), duplicated: rng.below(200), delay: rng.between(50, 1_000) };
     }
 
     /// Lets time pass, with `act` once a second.
@@ -153,14 +153,14 @@ impl Run {
     fn tick(&mut self) -> Result<(), String> {
         self.world.tick()?;
         self.end_jobs();
-        self.checks.look(&self.world)
+        self.checks.check(&self.world)
     }
 
     /// A migration takes a few seconds, and fails with a broken image. Some scheduled runs outlast their interval.
     fn end_jobs(&mut self) {
         let now = self.world.now;
         for container in self.world.hosts.iter_mut().flat_map(|host| host.containers.values_mut()) {
-            let rendered = &container.made_of.rendered;
+            let rendered = &container.created_from.rendered;
             let is_slow = container.seen.slot.service.as_str() == CRON && container.seen.member.0 % 3 == 0;
             let ends_at = container.serves_at.saturating_add(if is_slow { 65_000 } else { 0 });
             if rendered.options.run_once && container.seen.running() && now >= ends_at {
@@ -199,7 +199,7 @@ impl Run {
         }
     }
 
-    fn meddle(&mut self) {
+    fn act_randomly(&mut self) {
         match self.world.rng.below(10) {
             0 => self.request(OperationKind::Stop),
             1 => self.request(OperationKind::Start),
@@ -271,7 +271,7 @@ impl Run {
             .expect("a literal spec")
     }
 
-    /// All faults end, and the operator wants a good image to run. Returns the time until everything was right.
+    /// Ends all faults, applies a good image, and returns the time until convergence.
     fn repair(&mut self) -> Result<u64, String> {
         let began = self.world.now;
         end_faults(&mut self.world, None);
@@ -280,7 +280,7 @@ impl Run {
         while self.world.now < began + REPAIR {
             self.tick()?;
             if self.world.now.is_multiple_of(5_000) {
-                operators::advise(&mut self.world, began);
+                operators::intervene(&mut self.world, began);
                 self.cancel_replacement();
                 if self.world.state.services[APP].stopped {
                     self.request(OperationKind::Start);
@@ -292,7 +292,7 @@ impl Run {
                 None => {}
             }
         }
-        Err(format!("after {REPAIR} ms of fair weather: {missing}"))
+        Err(format!("after {REPAIR} ms without faults: {missing}"))
     }
 
     /// A replacement with an image that never serves holds up the update to a good one until an operator cancels it.

@@ -1,7 +1,7 @@
 //! Clocks with an offset and drift. The leader timestamps entries with its wall clock, but never earlier than the log, as
 //! the coordinators' `LogTime` does. It measures silence with its monotonic clock. Hosts report times by their own clocks.
 
-use muster_core::kind::GETS_TO_KNOW;
+use muster_core::kind::NEW_LEADER_GRACE;
 use muster_core::observe::liveness::{Outages, down_since, seen_since};
 use muster_core::reconcile::since_led;
 use muster_core::state::State;
@@ -18,23 +18,23 @@ const MINUTES: (u64, u64) = (60_000, 300_000);
 
 /// Whether the clocks of a seed have offsets.
 #[must_use]
-pub const fn are_wrong(seed: u64) -> bool {
+pub const fn have_offsets(seed: u64) -> bool {
     seed % 13 == 8
 }
 
 /// Whether they also drift, which they do in two of three such seeds.
-const fn run_wrong(seed: u64) -> bool {
+const fn have_drift(seed: u64) -> bool {
     seed % 39 != 34
 }
 
 /// A clock reading `at`, taken at the simulated time `since`.
 #[derive(Debug, Clone, Copy)]
-struct Known {
+struct Reading {
     at: Timestamp,
     since: u64,
 }
 
-impl Known {
+impl Reading {
     const fn now(self, now: u64, rate: Rate) -> Timestamp {
         self.at.after(rate.counted(now.saturating_sub(self.since)))
     }
@@ -46,7 +46,7 @@ struct Coordinator {
     /// Applies to both its wall clock and its monotonic clock.
     rate: Rate,
     /// The log's time, extrapolated from the entries that it applied.
-    log: Known,
+    log: Reading,
     /// How long it has seen each host down.
     outages: Outages,
 }
@@ -55,14 +55,14 @@ impl Coordinator {
     /// Records the application of an entry that resulted in `state`.
     fn follow(&mut self, state: &State, now: u64) {
         if state.at > self.log.now(now, self.rate) {
-            self.log = Known { at: state.at, since: now };
+            self.log = Reading { at: state.at, since: now };
         }
         self.outages.follow(state, self.rate.counted(now));
     }
 
     /// Restarts it at `since`. It assumes that no time has passed since the newest entry.
     fn start(&mut self, state: &State, since: u64) {
-        self.log = Known { at: state.at, since };
+        self.log = Reading { at: state.at, since };
         self.outages = Outages::default();
         self.outages.follow(state, self.rate.counted(since));
     }
@@ -73,9 +73,9 @@ impl Coordinator {
 pub struct Clocks {
     chance: Rng,
     /// The leader's wall clock.
-    wall: Known,
+    wall: Reading,
     /// The start of the current leadership.
-    began: Known,
+    began: Reading,
     /// The leader, followed by its successors.
     coordinators: [Coordinator; 3],
 }
@@ -85,15 +85,15 @@ impl Clocks {
     pub fn new(seed: u64, hosts: &mut [FakeHost]) -> Self {
         let mut chance = Rng::new(!seed ^ 5);
         // A separate generator, so that seeds without drift keep their sequence.
-        let mut rates = run_wrong(seed).then(|| Rng::new(!seed ^ 7));
-        let mut rate = || rates.as_mut().map_or(Rate::RIGHT, Rate::wrong);
+        let mut rates = have_drift(seed).then(|| Rng::new(!seed ^ 7));
+        let mut rate = || rates.as_mut().map_or(Rate::EXACT, Rate::wrong);
         for host in hosts {
             if chance.chance(500) {
                 host.clock = wrong(host.clock, 500, &mut chance);
             }
             host.rate = rate();
         }
-        let right = Known { at: stamp(0), since: 0 };
+        let right = Reading { at: stamp(0), since: 0 };
         let coordinator = |_| Coordinator { rate: rate(), log: right, outages: Outages::default() };
         Self { chance, wall: right, began: right, coordinators: std::array::from_fn(coordinator) }
     }
@@ -118,32 +118,32 @@ impl Clocks {
 
     /// Makes the next coordinator the leader from `since` on.
     pub fn change(&mut self, state: &State, since: u64) {
-        self.wall = Known { at: wrong(self.now(since), 750, &mut self.chance), since };
+        self.wall = Reading { at: wrong(self.now(since), 750, &mut self.chance), since };
         self.coordinators.rotate_left(1);
         // Sometimes all coordinators have restarted.
         if self.chance.chance(250) {
             self.coordinators.iter_mut().for_each(|one| one.start(state, since));
         }
-        self.began = Known { at: self.now(since), since };
+        self.began = Reading { at: self.now(since), since };
     }
 
     /// The state with the grace periods that a new leader gives hosts and operations, as in the real coordinator. `None` if
     /// they change nothing.
     #[must_use]
-    pub fn doubted(&self, state: &State, now: u64) -> Option<State> {
+    pub fn with_grace(&self, state: &State, now: u64) -> Option<State> {
         let patient = since_led(state, self.began.at);
         let detection = state.spec().map(|spec| spec.detection).unwrap_or_default();
         let known = patient.as_ref().unwrap_or(state);
         let since = self.monotonic(self.began.since);
         let led = self.monotonic(now).0.saturating_sub(since.0);
-        let doubted = if led < 2 * detection.down_after().0 {
+        let with_grace = if led < 2 * detection.down_after().0 {
             down_since(known, self.began.at)
         } else {
             self.coordinators[0].outages.corrected(known, (self.began.at, since))
         };
-        let doubted = doubted.or(patient);
-        let seen = || seen_since(doubted.as_ref().unwrap_or(state), self.began.at);
-        (led < GETS_TO_KNOW.0).then(seen).flatten().or(doubted)
+        let with_grace = with_grace.or(patient);
+        let seen = || seen_since(with_grace.as_ref().unwrap_or(state), self.began.at);
+        (led < NEW_LEADER_GRACE.0).then(seen).flatten().or(with_grace)
     }
 }
 
@@ -160,11 +160,11 @@ mod tests {
     use crate::world::World;
 
     fn wrong_seeds() -> impl Iterator<Item = u64> {
-        (0..500).filter(|seed| are_wrong(*seed))
+        (0..500).filter(|seed| have_offsets(*seed))
     }
 
     #[test]
-    fn the_log_jumps_ahead_and_never_goes_back_whoever_leads() {
+    fn log_time_never_decreases_across_leader_changes() {
         for seed in wrong_seeds() {
             let mut clocks = Clocks::new(seed, &mut []);
             let (mut state, mut jumps) = (State { at: stamp(0), ..State::default() }, 0);
@@ -191,8 +191,8 @@ mod tests {
             let mut clocks = Clocks::new(seed, &mut world.hosts);
             clocks.follow(&world.state, 900_000);
             clocks.change(&world.state, 910_000);
-            let doubted = clocks.doubted(&world.state, 1_210_000).unwrap();
-            let down = doubted.hosts.values().map(|host| clocks.began.at.since(host.since));
+            let with_grace = clocks.with_grace(&world.state, 1_210_000).unwrap();
+            let down = with_grace.hosts.values().map(|host| clocks.began.at.since(host.since));
             let longest = down.max().unwrap();
             assert!(longest < Millis(12_000), "seed {seed}: {longest}");
         }

@@ -20,14 +20,14 @@ const LEADERLESS: u64 = 2_500;
 const HOSTS: usize = 4;
 /// The change under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Course {
+pub enum Change {
     /// All its members get another image.
     Update,
     /// One member is replaced by command.
     Replacement,
 }
 
-impl Course {
+impl Change {
     /// The changes that apply to a service. A NATS server may hold the only copy of a stream, so it is not replaced while
     /// its host is up.
     #[must_use]
@@ -43,19 +43,19 @@ impl Course {
 ///
 /// # Errors
 /// An invariant was broken, or the change did not complete.
-pub fn run(service: &str, course: Course, lost: Option<u64>) -> Result<u64, String> {
+pub fn run(service: &str, change: Change, lost: Option<u64>) -> Result<u64, String> {
     let mut world = World::new(1, HOSTS, None);
     let platform = Platform::only(service, HOSTS);
     world.apply_spec(platform.spec("good-0", 2));
-    until_right(&mut world)?;
+    until_converged(&mut world)?;
     let begun = world.state.index.0;
     world.loses_leader = lost.map(|entry| (begun + entry, LEADERLESS));
-    match course {
-        Course::Update => {
+    match change {
+        Change::Update => {
             world.apply_spec(platform.spec("good-1", 2));
-            until_right(&mut world)?;
+            until_converged(&mut world)?;
         }
-        Course::Replacement => replace(&mut world, service)?,
+        Change::Replacement => replace(&mut world, service)?,
     }
     Ok(world.state.index.0 - begun)
 }
@@ -70,7 +70,7 @@ fn replace(world: &mut World, service: &str) -> Result<(), String> {
     for _ in 0..3 {
         let kind = OperationKind::Replace { slot: slot.index, confirm_lost: false };
         world.enter(CommandKind::StartOperation { service: name(service), kind, seen: None });
-        until_right(world)?;
+        until_converged(world)?;
         if first(world).is_some_and(|(_, now)| now != before) {
             return Ok(());
         }
@@ -81,17 +81,17 @@ fn replace(world: &mut World, service: &str) -> Result<(), String> {
     Err(format!("{slot} was not replaced{history}"))
 }
 
-fn until_right(world: &mut World) -> Result<(), String> {
-    let (begun, mut right_since, mut missing) = (world.now, None, String::new());
+fn until_converged(world: &mut World) -> Result<(), String> {
+    let (begun, mut converged_since, mut missing) = (world.now, None, String::new());
     while world.now < begun + LIMIT {
         world.tick()?;
         if world.now.is_multiple_of(5_000) {
-            operators::advise(world, begun);
+            operators::intervene(world, begun);
         }
         match unfinished(world) {
-            None if world.now - *right_since.get_or_insert(world.now) >= QUIET => return Ok(()),
+            None if world.now - *converged_since.get_or_insert(world.now) >= QUIET => return Ok(()),
             None => {}
-            Some(what) => (right_since, missing) = (None, what),
+            Some(what) => (converged_since, missing) = (None, what),
         }
     }
     Err(format!("not within {LIMIT} ms: {missing}"))

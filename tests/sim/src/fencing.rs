@@ -10,8 +10,8 @@ use serde_json::json;
 use crate::engines::{Delays, POSTGRES, Point, REDIS, REPLICATED};
 use crate::oracle::unfinished;
 use crate::plant::Plant;
-use crate::scenario::{Failure, Tally, outcome};
-use crate::world::{FAIR, TICK, Weather, World};
+use crate::scenario::{Failure, RunStats, outcome};
+use crate::world::{MessageFaults, RELIABLE, TICK, World};
 
 /// Outages in one seed.
 const OUTAGES: u32 = 3;
@@ -22,7 +22,7 @@ const CHANGE: u64 = 10_000;
 /// Agents still report packet loss for up to this many milliseconds after it has ended.
 const LOSS_REPORTED: u64 = 15_000;
 /// Messages arrive in the step in which they are sent, so a release follows the detection by about five seconds.
-const PROMPT: Weather = Weather { delay: 0, ..FAIR };
+const PROMPT: MessageFaults = MessageFaults { delay: 0, ..RELIABLE };
 
 /// One seed.
 struct Run {
@@ -39,7 +39,7 @@ type Place = (MemberId, usize);
 ///
 /// # Errors
 /// An invariant was broken, or the service did not recover.
-pub fn run(seed: u64, plant: Option<Plant>) -> Result<Tally, Failure> {
+pub fn run(seed: u64, plant: Option<Plant>) -> Result<RunStats, Failure> {
     let mut world = World::new(seed, if seed % 8 == 7 { 4 } else { 3 }, plant);
     let has_old_agent = seed % 16 == 5;
     world.enable_fencing(has_old_agent.then_some((seed / 16 % 3) as usize));
@@ -77,7 +77,7 @@ pub(crate) fn lose_a_primary(world: &mut World) -> Result<(), String> {
         true => world.hosts[at].power_cut(world.now + span),
         false => world.hosts[at].isolate(world.now + span),
     }
-    world.weather = PROMPT;
+    world.message_faults = PROMPT;
     world.run(Millis(span))
 }
 
@@ -87,8 +87,11 @@ impl Run {
         for _ in 0..OUTAGES {
             let rng = &mut self.world.rng;
             if rng.chance(200) {
-                self.world.weather =
-                    Weather { lost: rng.below(150), doubled: rng.below(150), delay: rng.between(50, 1_000) };
+                self.world.message_faults = MessageFaults {
+                    lost: rng.below(150),
+                    duplicated: rng.below(150),
+                    delay: rng.between(50, 1_000),
+                };
             }
             match self.world.rng.below(16) {
                 0 => self.short_pause()?,
@@ -315,7 +318,7 @@ impl Run {
     /// Waits until the service is healthy and every fence is lifted. Returns how long that took.
     fn settle(&mut self) -> Result<u64, String> {
         let began = self.world.now;
-        self.world.weather = PROMPT;
+        self.world.message_faults = PROMPT;
         let mut healthy = 0;
         while healthy < 3 {
             self.world.tick()?;

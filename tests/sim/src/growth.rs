@@ -16,10 +16,10 @@ use serde_json::json;
 use crate::engines::{MARIADB, REPLICATED};
 use crate::operators;
 use crate::oracle::unfinished;
-use crate::scenario::{Failure, Tally, end_faults, fault, outcome};
-use crate::world::{Weather, World, name};
+use crate::scenario::{Failure, RunStats, end_faults, fault, outcome};
+use crate::world::{MessageFaults, World, name};
 
-/// The time of faults, and the time in which everything must come right, in milliseconds.
+/// The length of the fault phase, and the deadline for convergence, in milliseconds.
 const FAULTS: u64 = 120_000;
 const REPAIR: u64 = 400_000;
 /// How long the platform must stay converged.
@@ -40,7 +40,7 @@ struct Run {
 ///
 /// # Errors
 /// An invariant was broken, or the service did not finish its growth.
-pub fn run(seed: u64, guarded: bool) -> Result<Tally, Failure> {
+pub fn run(seed: u64, guarded: bool) -> Result<RunStats, Failure> {
     let world = World::new(seed, 3 + (seed / 2 % 2) as usize, None);
     let mut run = Run { world, seed, guarded, image: "good-0".to_owned() };
     let result = run.play();
@@ -57,8 +57,8 @@ impl Run {
         self.world.apply_spec(self.spec(false));
         self.settle(false)?;
         let rng = &mut self.world.rng;
-        self.world.weather =
-            Weather { lost: rng.below(200), doubled: rng.below(200), delay: rng.between(50, 1_000) };
+        self.world.message_faults =
+            MessageFaults { lost: rng.below(200), duplicated: rng.below(200), delay: rng.between(50, 1_000) };
         let (faults, meddling) = (self.world.rng.between(30, 200), self.world.rng.between(0, 100));
         self.apply(true);
         let end = self.world.now + FAULTS;
@@ -71,7 +71,7 @@ impl Run {
                 fault(&mut self.world, self.seed.is_multiple_of(5), 0);
             }
             if self.world.rng.chance(meddling) {
-                self.meddle();
+                self.act_randomly();
             }
             if self.world.rng.chance(100) {
                 operators::answer(&mut self.world);
@@ -82,7 +82,7 @@ impl Run {
         self.settle(true)
     }
 
-    fn meddle(&mut self) {
+    fn act_randomly(&mut self) {
         let service = name(self.service());
         let kind = match self.world.rng.below(12) {
             0..=2 => return self.apply(true),
@@ -139,7 +139,7 @@ impl Run {
         .expect("a literal spec")
     }
 
-    /// Waits in fair weather until the service runs as wanted. Returns how long that took.
+    /// Waits without faults until the service matches its spec. Returns how long that took.
     fn settle(&mut self, grown: bool) -> Result<u64, String> {
         let began = self.world.now;
         let (mut missing, mut wrong_at) = (String::new(), began);
@@ -147,7 +147,7 @@ impl Run {
             self.world.tick()?;
             if grown && self.world.now.is_multiple_of(5_000) {
                 self.pursue_growth();
-                operators::advise(&mut self.world, began);
+                operators::intervene(&mut self.world, began);
             }
             let is_applied = self.world.state.spec().is_some_and(|spec| *spec == self.spec(grown).into());
             match unfinished(&self.world).or_else(|| (!is_applied).then(|| "the spec is refused".to_owned()))
@@ -157,7 +157,7 @@ impl Run {
                 None => {}
             }
         }
-        Err(format!("after {REPAIR} ms of fair weather: {missing}"))
+        Err(format!("after {REPAIR} ms without faults: {missing}"))
     }
 
     /// As the plan advises: a single member with a broken image is repaired in `mode: single` first.

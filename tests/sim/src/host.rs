@@ -23,7 +23,7 @@ pub struct Container {
     /// Its status in Docker.
     pub seen: ContainerStatus,
     /// The plan from which it was created.
-    pub made_of: MemberPlan,
+    pub created_from: MemberPlan,
     /// When its server has finished starting.
     pub serves_at: u64,
 }
@@ -96,7 +96,7 @@ pub struct FakeHost {
     /// It has left the platform permanently.
     pub removed: bool,
     /// The members whose volume was destroyed, and which must never run again.
-    pub ruined: BTreeSet<MemberId>,
+    pub destroyed: BTreeSet<MemberId>,
 }
 
 impl FakeHost {
@@ -106,7 +106,7 @@ impl FakeHost {
             id,
             number,
             clock: stamp(0),
-            rate: Rate::RIGHT,
+            rate: Rate::EXACT,
             power_at: 0,
             cuts: 0,
             boots: 1,
@@ -133,7 +133,7 @@ impl FakeHost {
             unanswered: BTreeMap::new(),
             kept_off: 0,
             removed: false,
-            ruined: BTreeSet::new(),
+            destroyed: BTreeSet::new(),
         }
     }
 
@@ -363,5 +363,5 @@ fn container(plan: &MemberPlan, first: bool) -> Container {
         state: ContainerPhase::Created,
         setup: Default::default(),
     };
-    Container { seen, made_of: plan.clone(), serves_at: u64::MAX }
+    Container { seen, created_from: plan.clone(), serves_at: u64::MAX }
 }

@@ -4,11 +4,11 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use clap::Parser;
-use muster_sim::each_entry::{self, Course};
+use muster_sim::each_entry::{self, Change};
 use muster_sim::engines::{MARIADB, NATS, POSTGRES, REDIS, REPLICATED, S3};
 use muster_sim::fences::Counts;
 use muster_sim::plant::Plant;
-use muster_sim::scenario::{self, Failure, Tally};
+use muster_sim::scenario::{self, Failure, RunStats};
 use muster_sim::uses::APP;
 
 /// One service of each kind.
@@ -141,7 +141,7 @@ fn main() -> ExitCode {
         (" --unguarded", unguarded),
     ];
     let flags: String = flags.into_iter().filter_map(|(flag, given)| given.then_some(flag)).collect();
-    let (tally, failures) = run_all(&seeds, run, arguments.all);
+    let (stats, failures) = run_all(&seeds, run, arguments.all);
     for (seed, failure) in &failures {
         println!("seed {seed} failed at {} ms: {}", failure.at, failure.what);
         if arguments.seed.is_some() {
@@ -149,7 +149,7 @@ fn main() -> ExitCode {
         }
         println!("repeat: cargo run -q --release -p muster-sim -- --seed {seed}{flags}");
     }
-    let Counts { started, promoted, fell_back, lifted } = tally.fences;
+    let Counts { started, promoted, fell_back, lifted } = stats.fences;
     if fencing || started > 0 {
         println!("fences {started} promoted {promoted} fell back {fell_back} lifted {lifted}");
     }
@@ -158,15 +158,15 @@ fn main() -> ExitCode {
         println!("no fence promoted a standby, so these seeds did not test the protocol");
     }
     println!(
-        "seeds {} failures {} entries {} refused {} operations {} words {} hosts removed {} slowest repair {} ms wall {:.1} s",
+        "seeds {} failures {} entries {} refused {} operations {} confirmations {} hosts removed {} slowest repair {} ms wall {:.1} s",
         seeds.len(),
         failures.len() + usize::from(is_vacuous),
-        tally.entries,
-        tally.refused,
-        tally.operations,
-        tally.words,
-        tally.removed,
-        tally.repaired_ms,
+        stats.entries,
+        stats.refused,
+        stats.operations,
+        stats.confirmations,
+        stats.removed,
+        stats.repaired_ms,
         begun.elapsed().as_secs_f64()
     );
     if failures.is_empty() && !is_vacuous { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -186,7 +186,7 @@ fn plants(seeds: &[u64], fencing: bool) -> ExitCode {
     }
     let judged = |(plant, seed)| (plant, seed, run(seed, Some(plant)).is_err());
     let results = on_all_cores(&runs, judged);
-    println!("{} of {} seeds fail without a planted bug\n", failures.len(), seeds.len());
+    println!("{} of {} seeds fail without an injected bug\n", failures.len(), seeds.len());
     println!("| `--plant` | what it does | seeds that catch it | first one |\n|---|---|---|---|");
     let mut missed = 0;
     for &(name, plant) in all {
@@ -197,7 +197,7 @@ fn plants(seeds: &[u64], fencing: bool) -> ExitCode {
         println!("| `{name}` | {what} | {caught} of {all} | {first} |");
         missed += usize::from(caught == 0);
     }
-    println!("\n{} of {} planted bugs caught", all.len() - missed, all.len());
+    println!("\n{} of {} injected bugs caught", all.len() - missed, all.len());
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -205,22 +205,22 @@ fn plants(seeds: &[u64], fencing: bool) -> ExitCode {
 fn each_entry((which, of): (u64, u64)) -> ExitCode {
     let begun = std::time::Instant::now();
     let (mut runs, mut failures) = (0, 0);
-    let courses = |kind: &'static str| Course::of(kind).iter().map(move |course| (kind, *course));
-    for (service, course) in KINDS.into_iter().flat_map(courses) {
-        let entries = match each_entry::run(service, course, None) {
+    let changes = |kind: &'static str| Change::of(kind).iter().map(move |change| (kind, *change));
+    for (service, change) in KINDS.into_iter().flat_map(changes) {
+        let entries = match each_entry::run(service, change, None) {
             Ok(entries) => entries,
             Err(what) => {
-                println!("{service} {course:?}, nothing lost: {what}");
+                println!("{service} {change:?}, nothing lost: {what}");
                 failures += 1;
                 continue;
             }
         };
-        println!("{service} {course:?}: {entries} entries");
+        println!("{service} {change:?}: {entries} entries");
         let mine: Vec<u64> = (1..=entries).filter(|entry| entry % of == which).collect();
         let failed = on_all_cores(&mine, |entry| {
-            let result = each_entry::run(service, course, Some(entry));
+            let result = each_entry::run(service, change, Some(entry));
             if let Err(what) = &result {
-                println!("{service} {course:?}, leader lost behind entry {entry}: {what}");
+                println!("{service} {change:?}, leader lost after entry {entry}: {what}");
             }
             result.is_err()
         });
@@ -234,20 +234,20 @@ fn each_entry((which, of): (u64, u64)) -> ExitCode {
 /// Runs the seeds on all cores. Without `all`, no further seed starts after a failure.
 fn run_all(
     seeds: &[u64],
-    run: impl Fn(u64) -> Result<Tally, Failure> + Sync,
+    run: impl Fn(u64) -> Result<RunStats, Failure> + Sync,
     all: bool,
-) -> (Tally, Vec<(u64, Failure)>) {
+) -> (RunStats, Vec<(u64, Failure)>) {
     let over = AtomicBool::new(false);
     let results = on_all_cores(seeds, |seed| {
         let result = (!over.load(Ordering::Relaxed)).then(|| run(seed))?;
         over.fetch_or(result.is_err() && !all, Ordering::Relaxed);
         Some((seed, result))
     });
-    let mut total = Tally::default();
+    let mut total = RunStats::default();
     let mut failures = Vec::new();
     for (seed, result) in results.into_iter().flatten() {
         match result {
-            Ok(tally) => add(&mut total, &tally),
+            Ok(stats) => add(&mut total, &stats),
             Err(failure) => failures.push((seed, failure)),
         }
     }
@@ -269,11 +269,11 @@ fn on_all_cores<T: Copy + Sync, R: Send>(all: &[T], work: impl Fn(T) -> R + Sync
     })
 }
 
-fn add(total: &mut Tally, one: &Tally) {
+fn add(total: &mut RunStats, one: &RunStats) {
     total.entries += one.entries;
     total.refused += one.refused;
     total.operations += one.operations;
-    total.words += one.words;
+    total.confirmations += one.confirmations;
     total.removed += one.removed;
     total.fences += one.fences;
     total.repaired_ms = total.repaired_ms.max(one.repaired_ms);

@@ -9,7 +9,7 @@ use muster_model::ids::{OperationId, Slot};
 use muster_model::view::Scheduling;
 
 use crate::engines::{REDIS, REPLICATED};
-use crate::for_good;
+use crate::permanent_loss;
 use crate::questions::{Question, Topic};
 use crate::spec::Platform;
 use crate::world::{World, host_id, name, stamp};
@@ -20,7 +20,7 @@ const KEPT_OFF: u64 = 45_000;
 const PATIENCE: u64 = 60_000;
 
 /// Takes one random action, which may be a harmful one.
-pub fn meddle(world: &mut World, version: u32, platform: &Platform) {
+pub fn act_randomly(world: &mut World, version: u32, platform: &Platform) {
     let services = platform.services();
     let service = world.rng.pick(&services).cloned().unwrap_or_else(|| name("web"));
     match world.rng.below(8) {
@@ -81,9 +81,9 @@ pub fn meddle(world: &mut World, version: u32, platform: &Platform) {
 
 /// Acts as an attentive operator: replaces members that lost their data, resumes paused updates and procedures, restarts
 /// held updates, and cancels other paused operations.
-pub fn advise(world: &mut World, fair_since: u64) {
+pub fn intervene(world: &mut World, faults_end: u64) {
     replace_lost(world);
-    for_good::bury(world);
+    permanent_loss::handle_lost_hosts(world);
     let waiting: Vec<(OperationId, Verb)> = world
         .state
         .operations
@@ -98,7 +98,7 @@ pub fn advise(world: &mut World, fair_since: u64) {
         })
         .collect();
     for (operation, verb) in waiting {
-        if verb == Verb::Cancel || may_continue(world, operation, Some(fair_since)) {
+        if verb == Verb::Cancel || may_continue(world, operation, Some(faults_end)) {
             world.enter(CommandKind::SteerOperation { operation, verb });
         }
     }
@@ -145,8 +145,8 @@ pub fn answer(world: &mut World) {
 }
 
 /// Whether a truthful operator resumes a paused operation. Before confirming that a host is off, they power it off.
-/// `fair_since` is when the faults end, which may be in the future.
-fn may_continue(world: &mut World, operation: OperationId, fair_since: Option<u64>) -> bool {
+/// `faults_end` is when the faults end, which may be in the future.
+fn may_continue(world: &mut World, operation: OperationId, faults_end: Option<u64>) -> bool {
     let Some(op) = world.state.operations.get(&operation) else { return false };
     if op.needs_operator.is_none() {
         return false;
@@ -155,28 +155,28 @@ fn may_continue(world: &mut World, operation: OperationId, fair_since: Option<u6
     let Some(asked) = world.questions.open(&world.state, operation) else { return true };
     match asked.topic {
         Topic::LateSwitchover => true,
-        Topic::EtcdLost | Topic::PostgresLost => for_good::confirms_loss(world, &asked),
+        Topic::EtcdLost | Topic::PostgresLost => permanent_loss::confirms_loss(world, &asked),
         Topic::MariadbExcluded => {
             let silent = asked.hosts(world);
             // The faults are over, so the host is about to return.
-            if fair_since.is_some() && !silent.is_empty() {
+            if faults_end.is_some() && !silent.is_empty() {
                 return false;
             }
             silent.into_iter().for_each(|at| keep_off(world, at));
-            world.engines.begin_without();
+            world.engines.accept_mariadb_loss();
             true
         }
-        Topic::RedisOff => confirms_off(world, &asked, replicated, fair_since),
+        Topic::RedisOff => confirms_off(world, &asked, replicated, faults_end),
     }
 }
 
 /// Whether an operator confirms that the hosts of some Redis members are off, after powering them off.
-fn confirms_off(world: &mut World, asked: &Question, replicated: bool, fair_since: Option<u64>) -> bool {
+fn confirms_off(world: &mut World, asked: &Question, replicated: bool, faults_end: Option<u64>) -> bool {
     let is_up = |at: usize| world.state.hosts.get(&world.hosts[at].id).is_some_and(|row| row.is_up());
     let hosts: Vec<(usize, bool)> = asked.hosts(world).into_iter().map(|at| (at, is_up(at))).collect();
     let now = world.now;
     for (at, up) in &hosts {
-        match (up, fair_since) {
+        match (up, faults_end) {
             (false, None) => keep_off(world, *at),
             // The faults are over, so the host is about to return.
             (false, Some(_)) => return false,
@@ -186,9 +186,9 @@ fn confirms_off(world: &mut World, asked: &Question, replicated: bool, fair_sinc
         }
     }
     for (at, _) in hosts {
-        world.engines.word(at, now);
+        world.engines.confirm_off(at, now);
     }
-    world.words += 1;
+    world.confirmations += 1;
     true
 }
 

@@ -10,7 +10,7 @@ use muster_core::state::{Member, Phase, State};
 use muster_model::ids::{Generation, HostId, MemberId, Name, Slot};
 use muster_model::time::Timestamp;
 
-use crate::uses::{self, wrongly_told};
+use crate::uses::{self, stale_address};
 use crate::world::World;
 
 /// State that the checks keep between ticks.
@@ -30,7 +30,7 @@ pub struct Oracle {
 
 /// The violations that an entry causes if it is applied.
 #[derive(Debug, Default)]
-pub struct Judged(Vec<String>);
+pub struct Violations(Vec<String>);
 
 impl Oracle {
     fn has_served(&self, member: MemberId, hash: &str, restarts: u64) -> bool {
@@ -40,24 +40,26 @@ impl Oracle {
 
     /// Checks an entry against the state before it. The result counts only if the entry is not rejected.
     #[must_use]
-    pub fn before(&self, state: &State, command: &Command, now: Timestamp) -> Judged {
-        let mut judged = Judged::default();
+    pub fn before(&self, state: &State, command: &Command, now: Timestamp) -> Violations {
+        let mut violations = Violations::default();
         match &command.what {
-            CommandKind::Service { service, acts, .. } => self.stops(state, service, acts, now, &mut judged),
+            CommandKind::Service { service, acts, .. } => {
+                self.check_stops(state, service, acts, now, &mut violations)
+            }
             CommandKind::Advance(advance) => {
                 for (service, acts) in &advance.acts {
-                    self.stops(state, service, acts, now, &mut judged);
+                    self.check_stops(state, service, acts, now, &mut violations);
                 }
             }
-            CommandKind::RestHost { host, .. } => self.rests(state, host, &mut judged),
+            CommandKind::RestHost { host, .. } => self.check_maintenance(state, host, &mut violations),
             _ => {}
         }
-        judged
+        violations
     }
 
     /// Checks the start of a host's maintenance. If it stops a ready member, every member on other hosts must be ready, and
     /// must really have served in its current container.
-    fn rests(&self, state: &State, host: &HostId, judged: &mut Judged) {
+    fn check_maintenance(&self, state: &State, host: &HostId, violations: &mut Violations) {
         let here = |row: &Member| row.host == *host;
         for service in state.services.keys() {
             let members = state.members_of(service);
@@ -69,8 +71,8 @@ impl Oracle {
                 let Some(rendering) = &row.rendering else { continue };
                 if !serves(row) || !self.has_served(other, &rendering.container_hash, row.restarts) {
                     let name = state.host_name(host);
-                    judged.0.push(format!(
-                        "host {name} was put to rest while {other} of {service} did not serve"
+                    violations.0.push(format!(
+                        "host {name} entered maintenance while {other} of {service} did not serve"
                     ));
                 }
             }
@@ -79,7 +81,14 @@ impl Oracle {
 
     /// Checks planned restarts. The kind must allow each stop, and every other member must really have served in its current
     /// container.
-    fn stops(&self, state: &State, service: &Name, acts: &[Act], now: Timestamp, judged: &mut Judged) {
+    fn check_stops(
+        &self,
+        state: &State,
+        service: &Name,
+        acts: &[Act],
+        now: Timestamp,
+        violations: &mut Violations,
+    ) {
         for act in acts {
             let (Act::Adopt { member } | Act::Restart { member }) = act else { continue };
             let seen = state.members.get(member).and_then(|row| row.observed.as_ref());
@@ -90,7 +99,7 @@ impl Oracle {
             let Some(facts) = present_facts(state, service, now) else { continue };
             let Some(kind) = state.services.get(service).and_then(kind_of) else { continue };
             if let Err(why) = kind.may_stop(&facts, *member) {
-                judged.0.push(format!("member {member} was taken down although {why}"));
+                violations.0.push(format!("member {member} was taken down although {why}"));
             }
             let ordered = seen.is_some_and(|seen| !seen.refused.is_empty());
             let on_purpose = ordered && kind.stops_on_purpose(&facts, *member);
@@ -107,15 +116,17 @@ impl Oracle {
                 // A stateless member on a host that is down is not awaited, provided that another one remains.
                 let skipped = facts.members.len() > 1 && facts.members.iter().all(|it| it.member != other);
                 if other != *member && !skipped && row.started && !waits && !served && !never && !stays {
-                    judged.0.push(format!("member {member} was taken down while {other} had not served yet"));
+                    violations
+                        .0
+                        .push(format!("member {member} was taken down while {other} had not served yet"));
                 }
             }
         }
     }
 
     /// Checks the state after an applied entry.
-    pub fn after(&mut self, state: &State, judged: Judged) {
-        let found = judged.0.into_iter().next();
+    pub fn after(&mut self, state: &State, violations: Violations) {
+        let found = violations.0.into_iter().next();
         let violation = state.check().into_iter().next().map(|v| format!("state: {v}"));
         self.found = self.found.take().or(found).or(violation);
         for (name, service) in &state.services {
@@ -128,7 +139,7 @@ impl Oracle {
     }
 
     /// Checks what the hosts run.
-    pub fn look(mut self, world: &World) -> (Self, Result<(), String>) {
+    pub fn check(mut self, world: &World) -> (Self, Result<(), String>) {
         let verdict = self.see(world);
         (self, verdict)
     }
@@ -239,10 +250,10 @@ pub fn unfinished(world: &World) -> Option<String> {
     if let Some(stray) = strays {
         return Some(format!("a container of member {stray} is left over"));
     }
-    if let Some(missing) = world.engines.missing(&world.hosts).or_else(|| wrongly_told(world)) {
+    if let Some(missing) = world.engines.missing(&world.hosts).or_else(|| stale_address(world)) {
         return Some(missing);
     }
-    (!world.at_rest()).then(|| {
+    (!world.is_quiescent()).then(|| {
         let open = world.state.operations.iter().filter(|(_, op)| op.outcome.is_none());
         let open: Vec<String> = open.map(|(id, op)| format!("operation {id}: {}", op.status)).collect();
         open.join("; ")

@@ -86,33 +86,33 @@ impl Plant {
     #[must_use]
     pub const fn what(self) -> &'static str {
         match self {
-            Self::NoFences => "entries take effect whatever state they were decided on",
+            Self::NoFences => "entries apply even if they were decided on a stale state",
             Self::OlderPlan => "agents take older plans",
-            Self::OldObservation => "what was seen of an earlier container counts for the present one",
-            Self::OldHosts => "decisions stand although a host went silent or came back since",
-            Self::RefillsEarly => "who may run in one place only is replaced once its host is silent",
+            Self::OldObservation => "an observation of an earlier container counts for the current one",
+            Self::OldHosts => "decisions stay valid although a host has gone down or returned",
+            Self::RefillsEarly => "an exclusive member is replaced as soon as its host is down",
             Self::NextEarly => "an update takes the next member before the last one serves",
-            Self::LeaderFirst => "PostgreSQL, Redis: an update begins with the leader",
-            Self::PositionLies => "MariaDB: a volume that is behind says that it is far ahead",
-            Self::MinorityServes => "MariaDB: a part without a majority goes on",
-            Self::KnownAgain => "MariaDB: a server that ran on knows restarted members again",
-            Self::CountsAbsent => "MariaDB: a part counts the arbitrator's vote, wherever that one is",
-            Self::VoteRevives => "MariaDB: an arbitrator and one returned member begin the cluster again",
-            Self::ActsOn => "PostgreSQL: a leader that does not reach its lock, or lost it, commits alone",
-            Self::AcksAlone => "PostgreSQL: a leader acknowledges what its standby does not have",
+            Self::LeaderFirst => "PostgreSQL, Redis: an update starts with the primary",
+            Self::PositionLies => "MariaDB: a volume that is behind reports a position far ahead",
+            Self::MinorityServes => "MariaDB: a component without a majority stays primary",
+            Self::KnownAgain => "MariaDB: a running server recognizes restarted members",
+            Self::CountsAbsent => "MariaDB: a component counts an unreachable arbitrator's vote",
+            Self::VoteRevives => "MariaDB: an arbitrator and one returned member restore the cluster",
+            Self::ActsOn => "PostgreSQL: a primary that cannot renew its lock commits alone",
+            Self::AcksAlone => "PostgreSQL: a primary acknowledges what its standby does not have",
             Self::SwitchesEarly => "PostgreSQL, `synchronous: false`: a switchover waits for nothing",
-            Self::AcksUnprotected => "PostgreSQL, `synchronous_strict`: a leader acknowledges alone",
-            Self::HoldsOn => "PostgreSQL, `synchronous_strict`: writes wait on when a standby is back",
-            Self::ForgetsKeys => "etcd: a member that begins anew has no keys any more",
-            Self::ForgetsNot => "Redis: one node never forgets",
+            Self::AcksUnprotected => "PostgreSQL, `synchronous_strict`: a primary acknowledges alone",
+            Self::HoldsOn => "PostgreSQL, `synchronous_strict`: writes block after a standby returns",
+            Self::ForgetsKeys => "etcd: a forced new cluster loses its keys",
+            Self::ForgetsNot => "Redis: one node ignores `CLUSTER FORGET`",
             Self::LeavesKeys => "Redis: the official tool moves hash slots without their keys",
             Self::StartsFree => "Redis `replicated`: a server starts as a master",
             Self::HandsOverEarly => "Redis `replicated`: a master hands over before all is copied",
-            Self::CurrentLies => "NATS: a server says that its streams are whole as soon as it runs",
+            Self::CurrentLies => "NATS: a server reports current streams as soon as it runs",
             Self::AcksUnheard => "NATS: a leader acknowledges what only it has",
             Self::CanaryLies => "S3: canaries pass through a server as soon as it runs",
             Self::WeakQuorum => "S3: objects are acknowledged on one drive less than they need",
-            Self::LetsIn => "S3: hosts say that they refuse a server that is shut out, and let it in",
+            Self::LetsIn => "S3: hosts report a fence but do not enforce it",
             Self::NoSyncRewrite => "PostgreSQL: a fence deletes the leader key and does not rewrite `/sync`",
             Self::NoWitness => "PostgreSQL: a fence trusts `/sync` although the primary has not seen it",
             Self::NoCycleCheck => "PostgreSQL: a fence does not wait for the primary to complete a cycle",
@@ -199,14 +199,14 @@ pub fn apply(
         state.services = services;
     }
     if plant == Some(Plant::RefillsEarly) {
-        give_up_silent(state);
+        retire_on_down_hosts(state);
     }
     result
 }
 
 /// Retires the exclusive members of down hosts without a confirmation. That frees their slots, because an entry that fills a
 /// slot does not check its previous member.
-fn give_up_silent(state: &mut State) {
+fn retire_on_down_hosts(state: &mut State) {
     let is_exclusive = |name: &Name| {
         let layout = state.services.get(name).and_then(|service| layout_of(name, service));
         layout.is_some_and(|layout| layout.exclusive)

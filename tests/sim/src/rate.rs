@@ -15,7 +15,7 @@ const STARVED: u64 = 100_000;
 pub struct Rate(u64);
 
 impl Rate {
-    pub const RIGHT: Self = Self(MILLION);
+    pub const EXACT: Self = Self(MILLION);
 
     /// A random drift: up to `STARVED` in one of four cases, and otherwise up to `SLEWED`.
     pub const fn wrong(chance: &mut Rng) -> Self {
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn most_clocks_are_wrong_by_little_and_none_by_more_than_a_tenth() {
+    fn most_clocks_drift_little_and_none_more_than_a_tenth() {
         let mut chance = Rng::new(1);
         let count = |_| Rate::wrong(&mut chance).counted(10 * MILLION).0;
         let counted: Vec<u64> = (0..1_000).map(count).collect();
@@ -47,9 +47,9 @@ mod tests {
     }
 
     #[test]
-    fn a_right_clock_counts_what_passes_and_a_fast_one_never_overflows() {
+    fn an_exact_clock_has_no_drift_and_a_fast_one_saturates() {
         for passed in [0, 1, MILLION - 1, MILLION, 3 * MILLION + 7, u64::MAX] {
-            assert_eq!(Rate::RIGHT.counted(passed), Millis(passed));
+            assert_eq!(Rate::EXACT.counted(passed), Millis(passed));
         }
         assert_eq!(Rate(MILLION + STARVED).counted(u64::MAX), Millis(u64::MAX));
         assert_eq!(Rate(MILLION - STARVED).counted(2_000), Millis(1_800));

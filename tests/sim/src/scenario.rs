@@ -12,8 +12,8 @@ use crate::oracle::unfinished;
 use crate::plant::Plant;
 use crate::rng::Rng;
 use crate::spec::{Platform, has_fencing};
-use crate::world::{FAIR, Weather, World, host_id};
-use crate::{apart, fencing, for_good, late, operators};
+use crate::world::{MessageFaults, RELIABLE, World, host_id};
+use crate::{fencing, galera_partition, operators, permanent_loss, s3_late_return};
 
 /// The length of the fault phase, and the deadline for convergence, in milliseconds.
 const FAULTS: u64 = 60_000;
@@ -30,7 +30,7 @@ const FORMAT_OF_0_1: u32 = 2;
 
 /// The statistics of a successful run.
 #[derive(Debug, Default, Clone)]
-pub struct Tally {
+pub struct RunStats {
     /// Applied entries.
     pub entries: u64,
     /// Rejected entries.
@@ -39,7 +39,7 @@ pub struct Tally {
     pub repaired_ms: u64,
     pub operations: u64,
     /// The confirmations that operators gave.
-    pub words: u64,
+    pub confirmations: u64,
     /// Hosts that were permanently removed or lost.
     pub removed: u64,
     /// The outcomes of fences.
@@ -69,7 +69,7 @@ fn begin(seed: u64, plant: Option<Plant>) -> (World, Platform) {
     if has_fencing(seed) {
         world.enable_fencing((seed % 11 == 3).then_some((seed / 11 % 3) as usize));
     }
-    if clocks::are_wrong(seed) {
+    if clocks::have_offsets(seed) {
         world.clocks = Some(Clocks::new(seed, &mut world.hosts));
     }
     let platform = Platform::of(seed, world.hosts.len(), &mut world.rng);
@@ -86,21 +86,21 @@ pub fn platform(seed: u64) -> Platform {
 ///
 /// # Errors
 /// An invariant was broken, or the platform did not converge.
-pub fn run(seed: u64, plant: Option<Plant>) -> Result<Tally, Failure> {
+pub fn run(seed: u64, plant: Option<Plant>) -> Result<RunStats, Failure> {
     let (mut world, platform) = begin(seed, plant);
     let result = play(&mut world, &platform, seed);
     outcome(&world, result)
 }
 
 /// The result of a run that converged in this time, or ended with this error.
-pub(crate) fn outcome(world: &World, result: Result<u64, String>) -> Result<Tally, Failure> {
+pub(crate) fn outcome(world: &World, result: Result<u64, String>) -> Result<RunStats, Failure> {
     match result {
-        Ok(repaired_ms) => Ok(Tally {
+        Ok(repaired_ms) => Ok(RunStats {
             entries: world.entries.0,
             refused: world.entries.1,
             repaired_ms,
             operations: world.state.operations.len() as u64,
-            words: world.words,
+            confirmations: world.confirmations,
             removed: world.hosts.iter().filter(|host| host.removed).count() as u64,
             fences: world.fences.counts,
         }),
@@ -144,7 +144,7 @@ fn history(world: &World) -> Vec<String> {
             host.number, host.agent.busy
         ));
         for (id, container) in &host.containers {
-            let image = &container.made_of.rendered.image;
+            let image = &container.created_from.rendered.image;
             lines.push(format!(
                 "  member {id}: {image} {:?} restarts {}",
                 container.seen.state, container.seen.restarts
@@ -160,13 +160,13 @@ fn play(world: &mut World, platform: &Platform, seed: u64) -> Result<u64, String
         // In the other seeds, faults start while the services are still forming.
         world.run(Millis(30_000))?;
     }
-    world.weather = Weather {
+    world.message_faults = MessageFaults {
         lost: world.rng.below(200),
-        doubled: world.rng.below(200),
+        duplicated: world.rng.below(200),
         delay: world.rng.between(50, 1_000),
     };
-    let may_ruin = seed.is_multiple_of(5);
-    let mut ruin = (seed % 3 == 2).then(|| Rng::new(!seed ^ 2));
+    let may_destroy = seed.is_multiple_of(5);
+    let mut destruction = (seed % 3 == 2).then(|| Rng::new(!seed ^ 2));
     let mut backups = (seed % 7 == 5).then(|| Rng::new(!seed ^ 6));
     // Long enough for PostgreSQL's lock to move while its old holder still runs.
     let cut_off = if seed % 8 == 4 { 22_000 } else { 0 };
@@ -183,17 +183,17 @@ fn play(world: &mut World, platform: &Platform, seed: u64) -> Result<u64, String
             world.lose_leader(world.now + LEADERLESS);
         }
         if world.now.is_multiple_of(1_000) && world.rng.chance(250) {
-            fault(world, may_ruin, cut_off);
+            fault(world, may_destroy, cut_off);
         }
-        if let Some(chance) = ruin.as_mut().filter(|_| world.now.is_multiple_of(1_000)) {
+        if let Some(chance) = destruction.as_mut().filter(|_| world.now.is_multiple_of(1_000)) {
             destroy(world, chance);
         }
         if let Some(chance) = backups.as_mut().filter(|_| world.now.is_multiple_of(1_000)) {
-            put_back(world, chance);
+            restore_old_agent(world, chance);
         }
         if world.now.is_multiple_of(1_000) && world.rng.chance(60) {
             version += 1;
-            operators::meddle(world, version, platform);
+            operators::act_randomly(world, version, platform);
         }
         if world.now.is_multiple_of(1_000) && platform.has_redis() && attention.chance(150) {
             operators::answer(world);
@@ -207,18 +207,18 @@ fn play(world: &mut World, platform: &Platform, seed: u64) -> Result<u64, String
         fencing::lose_a_primary(world)?;
         repaired = repaired.max(repair(world, platform, None)?);
     }
-    if for_good::loses_one(seed) && platform.outlives_a_host() {
-        for_good::one_is_lost(world, seed)?;
-    } else if let Some(service) = platform.outlives_two_hosts().filter(|_| for_good::loses_two(seed)) {
-        for_good::two_are_lost(world, seed, &service)?;
+    if permanent_loss::loses_one(seed) && platform.survives_a_host() {
+        permanent_loss::one_is_lost(world, seed)?;
+    } else if let Some(service) = platform.survives_two_hosts().filter(|_| permanent_loss::loses_two(seed)) {
+        permanent_loss::two_are_lost(world, seed, &service)?;
     } else if platform.replaces_servers() {
-        late::returns_late(world, seed)?;
+        s3_late_return::returns_late(world, seed)?;
     } else if platform.can_reshard() && leaves.is_none() {
         reshard(world, platform)?;
     } else if platform.has_galera() {
-        apart::runs_on_alone(world)?;
+        galera_partition::runs_on_alone(world)?;
     } else if platform.is_postgres() && attention.chance(500) {
-        for_good::hosts_are_lost(world, seed)?;
+        permanent_loss::hosts_are_lost(world, seed)?;
     } else {
         return Ok(repaired);
     }
@@ -238,12 +238,12 @@ fn reshard(world: &mut World, platform: &Platform) -> Result<(), String> {
     Ok(())
 }
 
-pub(crate) fn fault(world: &mut World, may_ruin: bool, cut_off: u64) {
+pub(crate) fn fault(world: &mut World, may_destroy: bool, cut_off: u64) {
     let now = world.now;
     let mut at = world.rng.below(world.hosts.len() as u64) as usize;
     let span = now + world.rng.between(500, 25_000);
     // Unfinished migrations are rare, so faults prefer their hosts.
-    let half_done = world.engines.in_between();
+    let half_done = world.engines.migrating_hosts();
     if !half_done.is_empty() && world.rng.chance(500) {
         at = world.rng.pick(&half_done).copied().unwrap_or(at);
     }
@@ -265,47 +265,48 @@ pub(crate) fn fault(world: &mut World, may_ruin: bool, cut_off: u64) {
                 world.hosts[at].power_cut(until);
             }
         }
-        _ => crash(world, at, may_ruin),
+        _ => crash(world, at, may_destroy),
     }
 }
 
 /// Kills a container, and sometimes destroys its data.
-fn crash(world: &mut World, at: usize, may_ruin: bool) {
+fn crash(world: &mut World, at: usize, may_destroy: bool) {
     let members: Vec<MemberId> = world.hosts[at].containers.keys().copied().collect();
     let Some(member) = world.rng.pick(&members).copied() else { return };
-    let untouched = world.hosts.iter().all(|host| host.ruined.is_empty());
+    let untouched = world.hosts.iter().all(|host| host.destroyed.is_empty());
     let row = world.state.members.get(&member).filter(|row| row.has_data);
     let service = row.map(|row| row.slot.service.clone());
-    let spare = service.as_ref().is_some_and(|service| world.engines.spares(service, member));
-    let bearable = is_bearable(world, member);
-    let ruin = may_ruin && untouched && spare && world.rng.chance(500) && bearable;
+    let spare = service.as_ref().is_some_and(|service| world.engines.is_redundant(service, member));
+    let tolerable = is_tolerable(world, member);
+    let destruction = may_destroy && untouched && spare && world.rng.chance(500) && tolerable;
     let host = &mut world.hosts[at];
     if let Some(container) = host.containers.get_mut(&member).filter(|c| c.seen.running()) {
         container.seen.state = muster_agent::container::status::ContainerPhase::Stopped { code: 137 };
         let empties = spare && world.rng.chance(300);
         let emptied =
-            empties && bearable && service.is_some_and(|service| world.engines.empty(&service, member));
-        if ruin && !emptied {
+            empties && tolerable && service.is_some_and(|service| world.engines.empty(&service, member));
+        if destruction && !emptied {
             host.volumes.remove(&member);
-            host.ruined.insert(member);
+            host.destroyed.insert(member);
         }
     }
 }
 
 /// Whether this member's data may be lost in addition to earlier losses: a copy remains, and in etcd both peers are ready.
-fn is_bearable(world: &World, member: MemberId) -> bool {
+fn is_tolerable(world: &World, member: MemberId) -> bool {
     let Some(row) = world.state.members.get(&member) else { return false };
     let service = &row.slot.service;
     let members = world.state.members_of(service);
     let mut others = members.values().filter(|(id, _)| *id != member);
     let mut whole = || members.len() == 3 && others.all(|(_, row)| row.seen().is_some_and(|seen| seen.ready));
-    let stays = !world.engines.is_last_copy(service, member) && !is_beside_given_up(world, service, member);
+    let stays =
+        !world.engines.is_last_copy(service, member) && !has_running_retired_peer(world, service, member);
     stays && (!service.as_str().ends_with("-etcd") || whole())
 }
 
 /// Whether a retired member of the service still runs, because its host returned before its replacement had the data. It may
 /// be the only copy that was counted, and its agent stops it with the next plan.
-fn is_beside_given_up(world: &World, service: &Name, member: MemberId) -> bool {
+fn has_running_retired_peer(world: &World, service: &Name, member: MemberId) -> bool {
     let runs = |host: &FakeHost, id: MemberId| host.containers.get(&id).is_some_and(|c| c.seen.running());
     let others = world.state.members.of(service).filter(|(id, _)| *id != member);
     let mut given_up = others.filter(|(_, row)| !row.is_planned());
@@ -313,7 +314,7 @@ fn is_beside_given_up(world: &World, service: &Name, member: MemberId) -> bool {
 }
 
 /// Sometimes restarts an agent from an older copy of its directory.
-fn put_back(world: &mut World, chance: &mut Rng) {
+fn restore_old_agent(world: &mut World, chance: &mut Rng) {
     let at = chance.below(world.hosts.len() as u64) as usize;
     if chance.chance(40) && world.hosts[at].on(world.now) {
         world.restore_agent(at);
@@ -322,14 +323,14 @@ fn put_back(world: &mut World, chance: &mut Rng) {
 
 /// Destroys the data of a redundant member, at most once per run.
 fn destroy(world: &mut World, chance: &mut Rng) {
-    if !chance.chance(50) || world.hosts.iter().any(|host| !host.ruined.is_empty()) {
+    if !chance.chance(50) || world.hosts.iter().any(|host| !host.destroyed.is_empty()) {
         return;
     }
     let has_data = |host: &FakeHost, member: &MemberId| {
         // Its agent must know that it had data.
         host.agent.member(*member).filter(|plan| plan.has_data)?;
         let row = world.state.members.get(member).filter(|row| row.has_data)?;
-        let spare = world.engines.spares(&row.slot.service, *member) && is_bearable(world, *member);
+        let spare = world.engines.is_redundant(&row.slot.service, *member) && is_tolerable(world, *member);
         spare.then_some(*member)
     };
     let here = |(at, host): (usize, &FakeHost)| {
@@ -343,13 +344,13 @@ fn destroy(world: &mut World, chance: &mut Rng) {
         container.seen.state = muster_agent::container::status::ContainerPhase::Stopped { code: 137 };
     }
     host.volumes.remove(&member);
-    host.ruined.insert(member);
+    host.destroyed.insert(member);
 }
 
 /// All faults end, and every host but the one that `leaves` takes members again.
 pub(crate) fn end_faults(world: &mut World, leaves: Option<usize>) {
     let now = world.now;
-    world.weather = FAIR;
+    world.message_faults = RELIABLE;
     world.leader_at = world.leader_at.min(now);
     for host in world.hosts.iter_mut().filter(|host| !host.removed) {
         host.power_at = host.power_at.min(now.max(host.kept_off));
@@ -369,12 +370,12 @@ fn repair(world: &mut World, platform: &Platform, mut leaves: Option<usize>) -> 
     let now = world.now;
     end_faults(world, leaves);
     world.apply_spec(platform.spec("good-last", 2));
-    let mut right_since = None;
+    let mut converged_since = None;
     let mut missing = String::new();
     while world.now < now + REPAIR {
         world.tick()?;
         if world.now.is_multiple_of(5_000) {
-            operators::advise(world, now);
+            operators::intervene(world, now);
         }
         if let Some(at) = leaves {
             if world.now.is_multiple_of(2_000) && operators::remove(world, at) {
@@ -387,13 +388,13 @@ fn repair(world: &mut World, platform: &Platform, mut leaves: Option<usize>) -> 
         }
         match unfinished(world) {
             None => {
-                let since = *right_since.get_or_insert(world.now);
+                let since = *converged_since.get_or_insert(world.now);
                 if world.now - since >= QUIET {
                     return Ok(since - now);
                 }
             }
-            Some(what) => (right_since, missing) = (None, what),
+            Some(what) => (converged_since, missing) = (None, what),
         }
     }
-    Err(format!("after {REPAIR} ms of fair weather: {missing}"))
+    Err(format!("after {REPAIR} ms without faults: {missing}"))
 }

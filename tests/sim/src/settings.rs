@@ -16,13 +16,13 @@ use crate::engines::settings::{FATAL, PARAMETER, REJECTED};
 use crate::engines::{MARIADB, POSTGRES, REPLICATED};
 use crate::operators;
 use crate::oracle::unfinished;
-use crate::scenario::{Failure, Tally, end_faults, fault, outcome};
-use crate::world::{Weather, World, name};
+use crate::scenario::{Failure, RunStats, end_faults, fault, outcome};
+use crate::world::{MessageFaults, World, name};
 
-/// The time of faults, and the time in which everything must come right, in milliseconds.
+/// The length of the fault phase, and the deadline for convergence, in milliseconds.
 const FAULTS: u64 = 120_000;
 const REPAIR: u64 = 400_000;
-/// Everything must stay right for this long. `muster apply` waits as long.
+/// How long the platform must stay converged. `muster apply` waits as long.
 const QUIET: u64 = 2_000;
 const GOOD: &str = "value_good";
 
@@ -39,7 +39,7 @@ struct Run {
 ///
 /// # Errors
 /// An invariant was broken, or the service did not recover.
-pub fn run(seed: u64, guarded: bool) -> Result<Tally, Failure> {
+pub fn run(seed: u64, guarded: bool) -> Result<RunStats, Failure> {
     let mut run = Run { world: World::new(seed, 3 + (seed / 4 % 2) as usize, None), seed, image: 0 };
     if guarded {
         run.world.enter(CommandKind::RaiseFormat { to: STATE_FORMAT });
@@ -65,7 +65,7 @@ impl Run {
         self.apply(GOOD);
         self.settle(GOOD, false)?;
         if self.is_postgres() {
-            // Nobody helps: the platform takes it back, also together with a new image.
+            // Muster reverts the setting without an operator, even if it came with a new image.
             self.image += self.seed / 2 % 2;
             self.apply(FATAL);
             self.settle(GOOD, false)?;
@@ -78,8 +78,8 @@ impl Run {
 
     fn meddle_under_faults(&mut self) -> Result<(), String> {
         let rng = &mut self.world.rng;
-        self.world.weather =
-            Weather { lost: rng.below(200), doubled: rng.below(200), delay: rng.between(50, 1_000) };
+        self.world.message_faults =
+            MessageFaults { lost: rng.below(200), duplicated: rng.below(200), delay: rng.between(50, 1_000) };
         let (faults, meddling) = (self.world.rng.between(0, 100), self.world.rng.between(20, 120));
         self.apply(REJECTED);
         let end = self.world.now + FAULTS;
@@ -92,7 +92,7 @@ impl Run {
                 fault(&mut self.world, self.seed.is_multiple_of(5), 0);
             }
             if self.world.rng.chance(meddling) {
-                self.meddle();
+                self.act_randomly();
             }
             if self.world.rng.chance(50) {
                 operators::answer(&mut self.world);
@@ -101,7 +101,7 @@ impl Run {
         Ok(())
     }
 
-    fn meddle(&mut self) {
+    fn act_randomly(&mut self) {
         let service = self.service();
         let kind = match self.world.rng.below(10) {
             choice @ 0..=5 => {
@@ -142,14 +142,14 @@ impl Run {
         self.world.apply_spec(serde_json::from_value::<PlatformSpec>(spec).expect("a literal spec"));
     }
 
-    /// Waits in fair weather as `muster apply` does, then requires that every server has this value.
+    /// Waits without faults as `muster apply` does, then requires that every server has this value.
     fn settle(&mut self, value: &str, is_helped: bool) -> Result<u64, String> {
         let began = self.world.now;
         let (mut missing, mut wrong_at) = (String::new(), began);
         while self.world.now < began + REPAIR {
             self.world.tick()?;
             if is_helped && self.world.now.is_multiple_of(5_000) {
-                operators::advise(&mut self.world, began);
+                operators::intervene(&mut self.world, began);
             }
             match unfinished(&self.world).or_else(|| self.pending()) {
                 Some(what) => (missing, wrong_at) = (what, self.world.now),
@@ -159,7 +159,7 @@ impl Run {
                 None => {}
             }
         }
-        Err(format!("after {REPAIR} ms of fair weather: {missing}"))
+        Err(format!("after {REPAIR} ms without faults: {missing}"))
     }
 
     fn pending(&self) -> Option<String> {

@@ -181,7 +181,7 @@ impl Platform {
     /// Whether one host may be lost permanently: the seed has a three-member Galera, a replicated Redis or a distributed S3,
     /// and no single server, Redis cluster or NATS.
     #[must_use]
-    pub fn outlives_a_host(&self) -> bool {
+    pub fn survives_a_host(&self) -> bool {
         let galera = self.has_galera() && !self.arbitrated;
         let copied = galera || self.replicated.is_some() || self.s3 == Some("distributed");
         let single = self.mariadb == Some("single") || self.s3 == Some("single");
@@ -190,7 +190,7 @@ impl Platform {
 
     /// The only stateful service, if it can recover from the loss of two hosts.
     #[must_use]
-    pub fn outlives_two_hosts(&self) -> Option<Name> {
+    pub fn survives_two_hosts(&self) -> Option<Name> {
         let services = self.services();
         let [service] = services.as_slice() else { return None };
         let outlives = match service.as_str() {

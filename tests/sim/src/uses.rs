@@ -29,14 +29,14 @@ impl Containers {
     /// # Errors
     /// Its hash differs from an earlier one with the same image, although only the app's image ever changes.
     pub fn see(&mut self, container: &Container) -> Result<(), String> {
-        let (image, hash) = (&container.made_of.rendered.image, &container.seen.hash);
+        let (image, hash) = (&container.created_from.rendered.image, &container.seen.hash);
         if container.seen.slot.service.as_str() != APP {
             return Ok(());
         }
         match self.0.get(image) {
             None => drop(self.0.insert(image.clone(), hash.clone())),
             Some(known) if known != hash => {
-                return Err(format!("{} was made anew with the image that it had", container.seen.slot));
+                return Err(format!("{} was re-created with the same image", container.seen.slot));
             }
             Some(_) => {}
         }
@@ -49,7 +49,7 @@ type Running<'a> = (&'a FakeHost, MemberId, &'a Container);
 
 /// Describes a wrong service address in any of the app's members, if there is one.
 #[must_use]
-pub fn wrongly_told(world: &World) -> Option<String> {
+pub fn stale_address(world: &World) -> Option<String> {
     let uses = world.state.services.get(APP)?.spec.settings.get("uses")?.as_array()?;
     let members = running(world, APP);
     uses.iter().filter_map(|used| used["service"].as_str()).find_map(|used| {
@@ -100,7 +100,7 @@ mod tests {
 
     /// Seed 74 has a replicated Redis with proxies.
     #[test]
-    fn an_application_that_is_told_an_old_address_is_found() {
+    fn a_stale_address_in_the_app_is_detected() {
         let mut world = World::new(74, 3, None);
         let platform = Platform::of(74, 3, &mut Rng::new(74));
         world.apply_spec(platform.spec("good-0", 2));
@@ -108,11 +108,11 @@ mod tests {
             assert!(world.now < 200_000, "{missing}");
             world.tick().unwrap();
         }
-        assert_eq!(wrongly_told(&world), None);
+        assert_eq!(stale_address(&world), None);
         let containers = world.hosts.iter_mut().flat_map(|host| host.containers.values_mut());
         let proxies = containers.filter(|c| c.seen.slot.service.as_str() == "session-proxy");
         let moved = proxies.flat_map(|c| c.seen.addresses.values_mut()).next().unwrap();
         *moved = Ipv4Addr::new(172, 31, 20, 250);
-        assert!(wrongly_told(&world).is_some());
+        assert!(stale_address(&world).is_some());
     }
 }

@@ -29,23 +29,23 @@ use crate::rng::Rng;
 /// Length of one step of the simulation, milliseconds.
 pub const TICK: u64 = 500;
 /// The intervals for reconciling an unchanged state, for agents' reports, and for resending a plan, in milliseconds.
-const LOOK_EVERY: u64 = 2_000;
+const RECONCILE_EVERY: u64 = 2_000;
 const REPORT_EVERY: u64 = 1_000;
 const RESEND_EVERY: u64 = 2_000;
 
 /// The faults of control plane messages.
 #[derive(Debug, Clone, Copy)]
-pub struct Weather {
+pub struct MessageFaults {
     /// Lost messages per 1,000.
     pub lost: u64,
     /// Duplicated messages per 1,000.
-    pub doubled: u64,
+    pub duplicated: u64,
     /// Longest delay, milliseconds.
     pub delay: u64,
 }
 
 /// No faults.
-pub const FAIR: Weather = Weather { lost: 0, doubled: 0, delay: 50 };
+pub const RELIABLE: MessageFaults = MessageFaults { lost: 0, duplicated: 0, delay: 50 };
 
 /// The simulated platform.
 pub struct World {
@@ -60,7 +60,7 @@ pub struct World {
     pub oracle: Oracle,
     /// The fences so far.
     pub fences: Fences,
-    pub weather: Weather,
+    pub message_faults: MessageFaults,
     /// A host's reports arrive in the order in which they were sent, as on a session's stream.
     pub orders_reports: bool,
     /// There is a leader from this time on.
@@ -76,7 +76,7 @@ pub struct World {
     /// What operators were asked.
     pub questions: Questions,
     /// The number of confirmations that operators gave.
-    pub words: u64,
+    pub confirmations: u64,
     /// The numbers of applied and of rejected entries.
     pub entries: (u64, u64),
     tracker: Tracker,
@@ -134,7 +134,7 @@ impl World {
             engines: Engines::new(plant),
             oracle: Oracle::default(),
             fences: Fences::default(),
-            weather: FAIR,
+            message_faults: RELIABLE,
             orders_reports: false,
             leader_at: 0,
             clocks: None,
@@ -142,7 +142,7 @@ impl World {
             plant,
             format: REASONS_FORMAT,
             questions: Questions::default(),
-            words: 0,
+            confirmations: 0,
             entries: (0, 0),
             tracker: Tracker::new(stamp(0)),
             commands: Vec::new(),
@@ -190,7 +190,7 @@ impl World {
 
     /// Commits an operator's command at once, and ignores a rejection.
     pub fn enter(&mut self, what: CommandKind) {
-        let _ = self.agree(&Command::internal(what));
+        let _ = self.commit(&Command::internal(what));
     }
 
     /// Commits an operator's spec at once.
@@ -198,21 +198,21 @@ impl World {
         self.enter(CommandKind::ApplySpec { spec: Arc::new(spec), yaml: "".into(), at: None });
     }
 
-    fn agree(&mut self, command: &Command) -> Result<(), Rejected> {
+    fn commit(&mut self, command: &Command) -> Result<(), Rejected> {
         let question = Question::asked_by(&self.state, command);
         let proposed = downgrade::for_format(command, self.format);
         let command: &Command = &proposed;
         let planted = self.plant.map(|plant| plant::on_entry(plant, &self.state, command.clone()));
         let command = planted.as_ref().unwrap_or(command);
         let meta = LogMeta { index: self.state.index.next(), at: self.clock() };
-        let judged = self.oracle.before(&self.state, command, meta.at);
+        let violations = self.oracle.before(&self.state, command, meta.at);
         let result = plant::apply(self.plant, &mut self.state, command, meta).map(|_| ());
         if let Some(clocks) = &mut self.clocks {
             clocks.follow(&self.state, self.now);
         }
         if result.is_ok() {
             self.entries.0 += 1;
-            self.oracle.after(&self.state, judged);
+            self.oracle.after(&self.state, violations);
             self.fences.follow(command, &self.hosts, &self.engines, self.now);
             if let Some((operation, question)) = question {
                 self.questions.record(operation, question);
@@ -234,11 +234,11 @@ impl World {
         self.engines.tick(&mut moment)?;
         self.lead();
         self.deliver();
-        if self.now.is_multiple_of(LOOK_EVERY) {
+        if self.now.is_multiple_of(RECONCILE_EVERY) {
             crate::replacements::check(&self.state, self.clock())?;
         }
         let oracle = std::mem::take(&mut self.oracle);
-        let (oracle, verdict) = oracle.look(self);
+        let (oracle, verdict) = oracle.check(self);
         self.oracle = oracle;
         self.fences.violation.take().map_or(verdict, Err)
     }
@@ -279,13 +279,13 @@ impl World {
 
     /// Sends a message, which may be lost, delayed or duplicated.
     fn send<T: Clone>(&mut self, message: T, put: impl Fn(&mut Self, u64, T)) {
-        let weather = self.weather;
-        if self.rng.chance(weather.lost) {
+        let message_faults = self.message_faults;
+        if self.rng.chance(message_faults.lost) {
             return;
         }
-        let at = self.now + self.rng.below(weather.delay + 1);
-        if self.rng.chance(weather.doubled) {
-            let late = self.now + self.rng.below(weather.delay * 20 + 1);
+        let at = self.now + self.rng.below(message_faults.delay + 1);
+        if self.rng.chance(message_faults.duplicated) {
+            let late = self.now + self.rng.below(message_faults.delay * 20 + 1);
             put(self, at, message.clone());
             put(self, late, message);
         } else {
@@ -300,7 +300,7 @@ impl World {
         if host.engine_since.0 != engine {
             host.engine_since = (engine, now);
         }
-        self.told(at);
+        self.record_system_ids(at);
         let host = &self.hosts[at];
         let list = host.list();
         let gates = host.gates();
@@ -352,7 +352,7 @@ impl World {
     }
 
     /// Records the system identifiers that a host's agent does not know yet.
-    fn told(&mut self, at: usize) {
+    fn record_system_ids(&mut self, at: usize) {
         let unknown =
             self.hosts[at].agent.ledger.volumes.iter().filter(|(_, known)| known.system_id.is_none());
         let unknown: Vec<MemberId> = unknown.map(|(member, _)| *member).collect();
@@ -418,7 +418,7 @@ impl World {
         }
         let monotonic = self.monotonic(self.now);
         for command in self.tracker.transitions(&self.state, monotonic) {
-            let _ = self.agree(&command);
+            let _ = self.commit(&command);
         }
         // Only a new entry can create the need for a secret.
         if self.provided.replace(self.state.index) != Some(self.state.index) {
@@ -428,9 +428,9 @@ impl World {
             }
         }
         let (index, at) = self.reconciled;
-        if self.state.index.0 != index || self.now - at >= LOOK_EVERY {
+        if self.state.index.0 != index || self.now - at >= RECONCILE_EVERY {
             self.reconciled = (self.state.index.0, self.now);
-            for command in self.look() {
+            for command in self.reconcile() {
                 self.send(command, |world, at, command| world.commands.push((at, command)));
             }
             if self.rng.chance(50) {
@@ -443,11 +443,11 @@ impl World {
     }
 
     /// Reconciles as the real leader does: if this state had nothing to do before, only time-dependent work is checked.
-    fn look(&mut self) -> Vec<Command> {
+    fn reconcile(&mut self) -> Vec<Command> {
         let now = self.clock();
         let again = self.settled == Some(self.state.index);
-        let doubted = self.clocks.as_ref().and_then(|clocks| clocks.doubted(&self.state, self.now));
-        let state = doubted.as_ref().unwrap_or(&self.state);
+        let with_grace = self.clocks.as_ref().and_then(|clocks| clocks.with_grace(&self.state, self.now));
+        let state = with_grace.as_ref().unwrap_or(&self.state);
         let suspected = self.tracker.with_suspects(state, self.monotonic(self.now));
         let state = suspected.as_ref().unwrap_or(state);
         let found = if again { reconcile::run_again(state, now) } else { reconcile::run(state, now) };
@@ -496,7 +496,7 @@ impl World {
             if self.leads() && !(is_overtaken && self.orders_reports) {
                 for command in from_report(&self.state, &id, &report) {
                     if self.leads() {
-                        let _ = self.agree(&command);
+                        let _ = self.commit(&command);
                     }
                 }
             }
@@ -505,14 +505,14 @@ impl World {
             if due > now || !self.leads() {
                 self.commands.push((due, command));
             } else {
-                let _ = self.agree(&command);
+                let _ = self.commit(&command);
             }
         }
     }
 
     /// Whether no task or operation is open.
     #[must_use]
-    pub fn at_rest(&self) -> bool {
+    pub fn is_quiescent(&self) -> bool {
         self.state.tasks.is_empty() && self.state.operations.values().all(|op| op.outcome.is_some())
     }
 

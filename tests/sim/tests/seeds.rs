@@ -73,7 +73,7 @@ fn a_needed_host_is_not_taken_out_of_service_repeatedly() {
 #[test]
 fn a_few_fencing_seeds_hold_and_promote() {
     let promoted = |seed| match muster_sim::fencing::run(seed, None) {
-        Ok(tally) => tally.fences.promoted,
+        Ok(stats) => stats.fences.promoted,
         Err(failure) => {
             panic!("seed {seed} at {} ms: {}\n{}", failure.at, failure.what, failure.history.join("\n"))
         }
@@ -172,7 +172,7 @@ fn a_bug_of_another_mode_changes_nothing() {
         let is_other =
             |platform: Platform| has_engine(&platform) && !plants.iter().any(|plant| platform.has(*plant));
         let seed = (0..100).find(|seed| is_other(platform(*seed))).unwrap();
-        let end = |plant| run(seed, plant).map(|tally| (tally.entries, tally.refused, tally.repaired_ms));
+        let end = |plant| run(seed, plant).map(|stats| (stats.entries, stats.refused, stats.repaired_ms));
         let sound = end(None).unwrap();
         for plant in plants {
             assert_eq!(end(Some(*plant)).unwrap(), sound, "{plant:?}, seed {seed}");

@@ -1,4 +1,4 @@
-//! The invariants of apps, judged from what the hosts really run.
+//! The invariants of apps, checked against what the hosts really run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,9 +27,9 @@ pub struct Checks {
 }
 
 impl Checks {
-    pub fn look(&mut self, world: &World) -> Result<(), String> {
+    pub fn check(&mut self, world: &World) -> Result<(), String> {
         for container in running(world, APP).chain(running(world, CRON)).map(|(_, container)| container) {
-            let (slot, image) = (&container.seen.slot, &container.made_of.rendered.image);
+            let (slot, image) = (&container.seen.slot, &container.created_from.rendered.image);
             if !self.migrated.contains(image) {
                 return Err(format!("{slot} runs {image} before its migration has succeeded"));
             }
@@ -89,7 +89,9 @@ pub fn routing_error(world: &World, least: usize) -> Option<String> {
 
 /// The number of the app's containers that serve this image.
 pub fn serving(world: &World, image: &str) -> usize {
-    running(world, APP).filter(|(_, it)| it.made_of.rendered.image == image && serves(it, world.now)).count()
+    running(world, APP)
+        .filter(|(_, it)| it.created_from.rendered.image == image && serves(it, world.now))
+        .count()
 }
 
 fn running<'a>(world: &'a World, service: &'a str) -> impl Iterator<Item = (&'a FakeHost, &'a Container)> {

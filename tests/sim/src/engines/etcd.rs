@@ -26,7 +26,7 @@ const KEYS: u64 = 2;
 const SPILLS: [(u64, u64); 2] = [(25_000, 200), (50_000, QUOTA)];
 const QUOTA: u64 = 512;
 /// How long a member is unresponsive during defragmentation.
-const COPIES: u64 = 1_500;
+const DEFRAGMENTATION: u64 = 1_500;
 
 /// A member's database file.
 #[derive(Debug, Clone, Copy)]
@@ -39,7 +39,7 @@ struct File {
 
 /// The committed member list and the leader.
 #[derive(Debug, Default)]
-pub struct Locks {
+pub struct EtcdCluster {
     rows: Vec<Row>,
     next: u64,
     leader: Option<u64>,
@@ -51,7 +51,7 @@ pub struct Locks {
     /// The `NOSPACE` alarm, which blocks all writes.
     pub full: bool,
     /// A broken invariant, which the next tick returns.
-    broken: Option<String>,
+    violation: Option<String>,
 }
 
 pub fn is_etcd(container: &Container) -> bool {
@@ -71,13 +71,13 @@ fn name_of(container: &Container) -> String {
 
 /// The value of a key in the member's configuration.
 fn config<'a>(container: &'a Container, key: &str) -> &'a str {
-    let files = &container.made_of.rendered.files;
+    let files = &container.created_from.rendered.files;
     let text = files.iter().find(|file| file.path.ends_with("etcd.yaml")).map_or("", |file| &file.content);
     let line = text.lines().find_map(|line| line.strip_prefix(key));
     line.map_or("", |rest| rest.trim_start_matches(':').trim())
 }
 
-impl Locks {
+impl EtcdCluster {
     fn row(&self, container: &Container) -> Option<&Row> {
         let name = name_of(container);
         self.rows.iter().find(|row| row.name == name)
@@ -143,7 +143,7 @@ impl Locks {
     }
 
     /// The members that are up to date. `quorum` says for each host whether it reaches a majority.
-    pub fn in_step(&self, hosts: &[FakeHost], quorum: &[bool], now: u64) -> Vec<MemberId> {
+    pub fn up_to_date(&self, hosts: &[FakeHost], quorum: &[bool], now: u64) -> Vec<MemberId> {
         let near = hosts.iter().zip(quorum).filter(|(host, quorum)| host.on(now) && **quorum);
         let here = near.flat_map(|(host, _)| {
             let with_data = |id: &MemberId| host.volumes.get(id).is_some_and(|volume| volume.data);
@@ -153,7 +153,12 @@ impl Locks {
     }
 
     /// Forces a new cluster that consists of this stopped member alone.
-    pub fn begin_anew(&mut self, hosts: &[FakeHost], at: usize, member: MemberId) -> Result<(), String> {
+    pub fn force_new_cluster(
+        &mut self,
+        hosts: &[FakeHost],
+        at: usize,
+        member: MemberId,
+    ) -> Result<(), String> {
         let container = hosts[at].containers.get(&member).ok_or("it was never started")?;
         if !hosts[at].volumes.get(&member).is_some_and(|volume| volume.data) {
             return Err("its directory is empty".to_owned());
@@ -162,7 +167,8 @@ impl Locks {
         let on = hosts.iter().filter(|host| !host.removed);
         let others = on.flat_map(|host| &host.containers).filter(|(id, c)| **id != member && is_etcd(c));
         if let Some((other, _)) = others.into_iter().find(|(_, container)| self.votes(container)) {
-            self.broken = Some(format!("etcd begins anew without member {other}, which can come back"));
+            self.violation =
+                Some(format!("etcd forces a new cluster without member {other}, which can come back"));
         }
         own.learner = false;
         self.rows = vec![own];
@@ -190,7 +196,7 @@ impl Locks {
                 }
             }
         }
-        self.broken.take().map_or(Ok(()), Err)
+        self.violation.take().map_or(Ok(()), Err)
     }
 
     /// Whether a host reaches a majority, and no alarm is raised.
@@ -228,8 +234,8 @@ impl Locks {
         now: u64,
     ) -> Result<String, String> {
         let host = &hosts[at];
-        let teller = host.containers.get(&member).filter(|c| serves(c, now)).ok_or("it does not run")?;
-        if !self.votes(teller) || !self.quorum(hosts, host, now) {
+        let receiver = host.containers.get(&member).filter(|c| serves(c, now)).ok_or("it does not run")?;
+        if !self.votes(receiver) || !self.quorum(hosts, host, now) {
             return Err("no leader".to_owned());
         }
         let body: Value = serde_json::from_str(ask.body.as_deref().unwrap_or("{}")).unwrap_or_default();
@@ -258,7 +264,7 @@ impl Locks {
             Some("transfer-leadership") => {
                 let to = body["targetID"].as_str().and_then(|id| id.parse().ok()).ok_or("no ID")?;
                 let votes = self.rows.iter().any(|row| row.id == to && !row.learner);
-                if self.row(teller).map(|row| row.id) != self.leader
+                if self.row(receiver).map(|row| row.id) != self.leader
                     || !votes
                     || !self.runs(hosts, at, to, now)
                 {
@@ -304,14 +310,15 @@ impl Locks {
             Some("endpoint") => return self.status(hosts, at, now),
             Some("defrag") => {
                 if self.status(hosts, at, now).is_err() {
-                    self.broken =
+                    self.violation =
                         Some(format!("etcd member {member} is defragmented while another one is missing"));
                 }
                 if self.leader == id && self.rows.len() > 1 {
-                    self.broken = Some(format!("etcd member {member} is defragmented while it leads"));
+                    self.violation = Some(format!("etcd member {member} is defragmented while it leads"));
                 }
                 let in_use = self.file(member).in_use;
-                self.files.insert(member, File { on_disk: in_use, in_use, blocked_until: now + COPIES });
+                self.files
+                    .insert(member, File { on_disk: in_use, in_use, blocked_until: now + DEFRAGMENTATION });
             }
             _ if !quorum => return Err("no leader".to_owned()),
             Some("compaction") => self.files.values_mut().for_each(|file| file.in_use = KEYS),

@@ -9,7 +9,7 @@ use muster_model::ids::MemberId;
 use muster_model::plan::{Act, Ask, Guard, HttpAsk};
 use serde_json::{Map, Value};
 
-use super::{Engines, Moment, Said, Which, answer, reach, which, yes};
+use super::{EngineKind, EngineResponse, Engines, Moment, answer, engine_of, reach, yes};
 use crate::host::FakeHost;
 
 /// The engines' responses to a host's due steps.
@@ -33,7 +33,7 @@ impl Engines {
         let due = host.steps.iter().filter(|(end, _)| *end <= moment.now).map(|(_, step)| step);
         let releases = due.filter(|step| matches!(step.kind, StepKind::Release { .. }));
         let redis = |member: &MemberId| {
-            host.agent.member(*member).is_some_and(|plan| which(&plan.slot.service) == Which::Redis)
+            host.agent.member(*member).is_some_and(|plan| engine_of(&plan.slot.service) == EngineKind::Redis)
         };
         let stopped: Vec<MemberId> = releases.map(|step| step.member).filter(redis).collect();
         let mut done = BTreeMap::new();
@@ -41,9 +41,9 @@ impl Engines {
             let plan = moment.hosts[at].agent.member(member);
             let Some(release) = plan.and_then(|plan| plan.rendered.release.clone()) else { continue };
             let (Ask::Resp(ask), Act::Resp(act)) = (&release.guard.probe.ask, &release.act) else { continue };
-            let said = answer(self.redis.ask(moment.hosts, at, member, ask, moment.now));
+            let response = answer(self.redis.ask(moment.hosts, at, member, ask, moment.now));
             let released =
-                release.guard.accept.holds(&said) && self.redis.act(moment, at, member, act).is_ok();
+                release.guard.accept.holds(&response) && self.redis.act(moment, at, member, act).is_ok();
             done.insert(member, released);
         }
         done
@@ -70,8 +70,8 @@ impl Engines {
         guard: &Guard,
         now: u64,
     ) -> Option<String> {
-        let service = hosts[at].containers.get(&member).map(|c| which(&c.seen.slot.service));
-        if service == Some(Which::Postgres) && matches!(guard.probe.ask, Ask::Http(_)) {
+        let service = hosts[at].containers.get(&member).map(|c| engine_of(&c.seen.slot.service));
+        if service == Some(EngineKind::Postgres) && matches!(guard.probe.ask, Ask::Http(_)) {
             // These guard a switchover or a change of etcd's membership, which the models check themselves.
             return None;
         }
@@ -88,7 +88,7 @@ impl Engines {
         ask: &HttpAsk,
         at: &BTreeMap<String, Ipv4Addr>,
         now: u64,
-    ) -> Said {
+    ) -> EngineResponse {
         let ask = Ask::Http(ask.clone());
         let one = |(name, address): (&String, &Ipv4Addr)| {
             let there = |host: &FakeHost| {
@@ -97,8 +97,8 @@ impl Engines {
             };
             let near = hosts.iter().enumerate().filter(|(_, host)| reach(&hosts[from], host, now));
             let (host, member) = near.filter_map(|(at, host)| Some((at, there(host)?))).next()?;
-            let said = self.ask(hosts, host, member, &ask, now).ok()?;
-            Some((name.clone(), serde_json::from_str(&said).unwrap_or(Value::String(said))))
+            let response = self.ask(hosts, host, member, &ask, now).ok()?;
+            Some((name.clone(), serde_json::from_str(&response).unwrap_or(Value::String(response))))
         };
         yes(Value::Object(at.iter().filter_map(one).collect::<Map<_, _>>()).to_string())
     }

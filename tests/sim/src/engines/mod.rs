@@ -13,7 +13,7 @@ pub mod settings;
 
 use muster_model::ids::{MemberId, Name, TaskId};
 use muster_model::observed::{Answer, ProbeResult, TaskOutcome};
-use muster_model::plan::{Act, Ask, MemberPlan, S3Ask, S3What, Task, TaskKind};
+use muster_model::plan::{Act, Ask, MemberPlan, S3Ask, S3Operation, Task, TaskKind};
 
 use self::etcd::is_etcd;
 pub use self::guards::Replies;
@@ -66,18 +66,18 @@ impl Moment<'_> {
 }
 
 /// The body of an engine's response, or its error.
-pub type Said = Result<String, String>;
+pub type EngineResponse = Result<String, String>;
 
-fn yes(text: impl Into<String>) -> Said {
+fn yes(text: impl Into<String>) -> EngineResponse {
     Ok(text.into())
 }
 
-fn no(text: impl Into<String>) -> Said {
+fn no(text: impl Into<String>) -> EngineResponse {
     Err(text.into())
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Which {
+enum EngineKind {
     Postgres,
     Mariadb,
     Redis,
@@ -87,16 +87,16 @@ enum Which {
     Plain,
 }
 
-fn which(service: &Name) -> Which {
+fn engine_of(service: &Name) -> EngineKind {
     match service.as_str() {
-        POSTGRES => Which::Postgres,
-        MARIADB | ARBITRATOR => Which::Mariadb,
-        REDIS => Which::Redis,
-        REPLICATED => Which::Replicated,
-        NATS => Which::Nats,
-        S3 => Which::S3,
-        name if name.ends_with("-etcd") => Which::Postgres,
-        _ => Which::Plain,
+        POSTGRES => EngineKind::Postgres,
+        MARIADB | ARBITRATOR => EngineKind::Mariadb,
+        REDIS => EngineKind::Redis,
+        REPLICATED => EngineKind::Replicated,
+        NATS => EngineKind::Nats,
+        S3 => EngineKind::S3,
+        name if name.ends_with("-etcd") => EngineKind::Postgres,
+        _ => EngineKind::Plain,
     }
 }
 
@@ -105,7 +105,7 @@ fn which(service: &Name) -> Which {
 pub fn serves(container: &Container, now: u64) -> bool {
     container.seen.running()
         && container.serves_at <= now
-        && !container.made_of.rendered.image.contains("bad")
+        && !container.created_from.rendered.image.contains("bad")
 }
 
 /// Whether members on these hosts reach each other.
@@ -138,8 +138,8 @@ fn runs(hosts: &[FakeHost], service: &str, now: u64) -> Vec<(MemberId, usize)> {
 pub(crate) fn file<'a>(host: &'a FakeHost, member: MemberId, path: &str) -> &'a str {
     let in_plan = |plan: &'a MemberPlan| plan.rendered.files.iter().find(|file| file.path == path);
     let planned = host.agent.member(member).and_then(in_plan);
-    let made_of = || host.containers.get(&member).and_then(|c| in_plan(&c.made_of));
-    planned.or_else(made_of).map_or("", |file| file.content.as_str())
+    let created_from = || host.containers.get(&member).and_then(|c| in_plan(&c.created_from));
+    planned.or_else(created_from).map_or("", |file| file.content.as_str())
 }
 
 /// All engines of the platform.
@@ -189,14 +189,14 @@ impl Engines {
     /// Shuts a container's server down cleanly.
     pub fn stop(&mut self, container: &Container, now: u64) {
         let member = container.seen.member;
-        match which(&container.seen.slot.service) {
-            Which::Postgres => self.postgres.stop(member),
-            Which::Mariadb => self.mariadb.stop(member),
-            Which::Redis => self.redis.stop(member),
-            Which::Replicated => self.replicated.stop(member, now),
-            Which::Nats => self.nats.stop(member),
-            Which::S3 => self.s3.stop(member),
-            Which::Plain => {}
+        match engine_of(&container.seen.slot.service) {
+            EngineKind::Postgres => self.postgres.stop(member),
+            EngineKind::Mariadb => self.mariadb.stop(member),
+            EngineKind::Redis => self.redis.stop(member),
+            EngineKind::Replicated => self.replicated.stop(member, now),
+            EngineKind::Nats => self.nats.stop(member),
+            EngineKind::S3 => self.s3.stop(member),
+            EngineKind::Plain => {}
         }
     }
 
@@ -209,14 +209,14 @@ impl Engines {
     #[must_use]
     pub fn ready(&self, hosts: &[FakeHost], host: &FakeHost, member: MemberId, now: u64) -> bool {
         let Some(container) = host.containers.get(&member).filter(|c| serves(c, now)) else { return false };
-        match which(&container.seen.slot.service) {
-            Which::Postgres => self.postgres.ready(hosts, host, member, now),
-            Which::Mariadb => self.mariadb.ready(member),
-            Which::Redis => self.redis.ready(member),
-            Which::Replicated => self.replicated.ready(member, now),
-            Which::Nats => self.nats.ready(member, now),
-            Which::S3 => self.s3.ready(hosts, member, now),
-            Which::Plain => true,
+        match engine_of(&container.seen.slot.service) {
+            EngineKind::Postgres => self.postgres.ready(hosts, host, member, now),
+            EngineKind::Mariadb => self.mariadb.ready(member),
+            EngineKind::Redis => self.redis.ready(member),
+            EngineKind::Replicated => self.replicated.ready(member, now),
+            EngineKind::Nats => self.nats.ready(member, now),
+            EngineKind::S3 => self.s3.ready(hosts, member, now),
+            EngineKind::Plain => true,
         }
     }
 
@@ -235,14 +235,14 @@ impl Engines {
         let Some(container) = host.containers.get(&member).filter(|c| serves(c, now)) else {
             return self.settings.probes(member, host.stamp(now), Vec::new());
         };
-        if which(&container.seen.slot.service) == Which::Postgres {
+        if engine_of(&container.seen.slot.service) == EngineKind::Postgres {
             return self.settings.probes(
                 member,
                 host.stamp(now),
                 self.postgres.probes(hosts, host, member, now),
             );
         }
-        let planned = host.agent.member(member).unwrap_or(&container.made_of);
+        let planned = host.agent.member(member).unwrap_or(&container.created_from);
         let probes = planned.rendered.probes.iter().map(|probe| ProbeResult {
             name: probe.name.clone(),
             at: host.stamp(now),
@@ -256,40 +256,42 @@ impl Engines {
     #[must_use]
     pub fn system_id(&self, hosts: &[FakeHost], at: usize, member: MemberId, now: u64) -> Option<String> {
         let container = hosts[at].containers.get(&member).filter(|c| serves(c, now))?;
-        let probe = container.made_of.rendered.system_id.as_ref()?;
+        let probe = container.created_from.rendered.system_id.as_ref()?;
         self.ask(hosts, at, member, &probe.ask, now).ok().filter(|id| !id.is_empty())
     }
 
-    fn ask(&self, hosts: &[FakeHost], at: usize, member: MemberId, ask: &Ask, now: u64) -> Said {
+    fn ask(&self, hosts: &[FakeHost], at: usize, member: MemberId, ask: &Ask, now: u64) -> EngineResponse {
         match ask {
             Ask::HttpEach { ask, at: others } => return self.ask_each(hosts, at, ask, others, now),
             Ask::EtcdRange { .. } => return self.postgres.range(hosts, &hosts[at], now),
             _ => {}
         }
         let container = hosts[at].containers.get(&member).filter(|c| serves(c, now));
-        match container.map(|c| which(&c.seen.slot.service)) {
+        match container.map(|c| engine_of(&c.seen.slot.service)) {
             None => no("no answer"),
-            Some(Which::Postgres) if container.is_some_and(is_etcd) && matches!(ask, Ask::Exec { .. }) => {
-                self.postgres.locks.status(hosts, at, now)
+            Some(EngineKind::Postgres)
+                if container.is_some_and(is_etcd) && matches!(ask, Ask::Exec { .. }) =>
+            {
+                self.postgres.etcd_cluster.status(hosts, at, now)
             }
-            Some(Which::Postgres) if self.postgres.ready(hosts, &hosts[at], member, now) => yes(""),
-            Some(Which::Postgres) => no("503"),
-            Some(Which::Mariadb) => self.mariadb.ask(member, ask, now),
-            Some(Which::Nats) => self.nats.ask(hosts, member, ask, now),
-            Some(Which::S3) => self.s3.ask(hosts, member, ask, now),
-            Some(Which::Redis) => match ask {
+            Some(EngineKind::Postgres) if self.postgres.ready(hosts, &hosts[at], member, now) => yes(""),
+            Some(EngineKind::Postgres) => no("503"),
+            Some(EngineKind::Mariadb) => self.mariadb.ask(member, ask, now),
+            Some(EngineKind::Nats) => self.nats.ask(hosts, member, ask, now),
+            Some(EngineKind::S3) => self.s3.ask(hosts, member, ask, now),
+            Some(EngineKind::Redis) => match ask {
                 Ask::Resp(ask) => self.redis.ask(hosts, at, member, ask, now),
                 _ => no("no answer"),
             },
-            Some(Which::Replicated) => match ask {
+            Some(EngineKind::Replicated) => match ask {
                 Ask::Resp(ask) => self.replicated.ask(hosts, at, member, ask, now),
                 _ => no("no answer"),
             },
             // A gateway loads its files at once, and reports which ones.
-            Some(Which::Plain) if container.is_some_and(|c| c.seen.slot.service.as_str() == GATEWAY) => {
+            Some(EngineKind::Plain) if container.is_some_and(|c| c.seen.slot.service.as_str() == GATEWAY) => {
                 yes(file(&hosts[at], member, "/muster/configuration-id"))
             }
-            Some(Which::Plain) => yes(self.reports.get(&member).map_or("{}", String::as_str)),
+            Some(EngineKind::Plain) => yes(self.reports.get(&member).map_or("{}", String::as_str)),
         }
     }
 
@@ -316,7 +318,7 @@ impl Engines {
         let container = moment.hosts[at].containers.get(&task.member);
         let service = container.map(|c| &c.seen.slot.service);
         let planned = || moment.hosts[at].agent.member(task.member).map(|plan| &plan.slot.service);
-        let Some(engine) = service.or_else(planned).map(which) else {
+        let Some(engine) = service.or_else(planned).map(engine_of) else {
             return TaskOutcome::Failed { why: "no such member".to_owned() };
         };
         let running = container.is_some_and(|c| c.seen.running());
@@ -325,60 +327,62 @@ impl Engines {
             .agent
             .member(task.member)
             .is_some_and(|plan| plan.rendered.image.contains("bad"));
-        let said = match (engine, &task.what) {
-            (Which::Postgres, TaskKind::Act { act: Act::Http(ask) }) => {
+        let response = match (engine, &task.what) {
+            (EngineKind::Postgres, TaskKind::Act { act: Act::Http(ask) }) => {
                 return self.postgres.task(moment.hosts, at, task.member, ask, now);
             }
-            (Which::Postgres, TaskKind::Act { act: Act::EtcdRevoke { lease, .. } }) => {
+            (EngineKind::Postgres, TaskKind::Act { act: Act::EtcdRevoke { lease, .. } }) => {
                 self.postgres.revoke(moment.hosts, &moment.hosts[at], lease, now)
             }
-            (Which::Postgres, TaskKind::Exec { argv }) => {
+            (EngineKind::Postgres, TaskKind::Exec { argv }) => {
                 self.postgres.exec(moment.hosts, at, task.member, argv, now)
             }
-            (Which::S3, TaskKind::OneShot { image: Some(image), apart: true, .. }) => {
+            (EngineKind::S3, TaskKind::OneShot { image: Some(image), apart: true, .. }) => {
                 match image.contains("bad") {
                     true => no("the throw-away server takes no object"),
                     false => yes("passed"),
                 }
             }
             (_, TaskKind::OneShot { command, apart: true, .. }) => settings::check(command),
-            (Which::Redis | Which::Replicated, TaskKind::Action { .. }) if serving => yes(""),
+            (EngineKind::Redis | EngineKind::Replicated, TaskKind::Action { .. }) if serving => yes(""),
             (_, TaskKind::OneShot { .. }) if running => {
                 return TaskOutcome::Refused { why: "the member runs".to_owned() };
             }
-            (Which::Postgres, TaskKind::OneShot { command, .. })
+            (EngineKind::Postgres, TaskKind::OneShot { command, .. })
                 if command.get(1).is_some_and(|verb| verb == "begin-anew") =>
             {
-                self.postgres.begin_anew(moment.hosts, at, task.member)
+                self.postgres.force_new_cluster(moment.hosts, at, task.member)
             }
-            (Which::Mariadb, TaskKind::OneShot { command, .. })
+            (EngineKind::Mariadb, TaskKind::OneShot { command, .. })
                 if is_bad && command.iter().any(|word| word == "convert") =>
             {
                 no("the server did not start")
             }
-            (Which::Mariadb, TaskKind::OneShot { command, .. }) => {
+            (EngineKind::Mariadb, TaskKind::OneShot { command, .. }) => {
                 self.mariadb.one_shot(task.member, command, now)
             }
-            (Which::Mariadb, TaskKind::Exec { argv }) if serving => self.mariadb.exec(task.member, argv),
-            (Which::Redis, TaskKind::Act { act: Act::Resp(ask) }) if serving => {
+            (EngineKind::Mariadb, TaskKind::Exec { argv }) if serving => self.mariadb.exec(task.member, argv),
+            (EngineKind::Redis, TaskKind::Act { act: Act::Resp(ask) }) if serving => {
                 self.redis.act(moment, at, task.member, ask)
             }
-            (Which::Replicated, TaskKind::Act { act: Act::Resp(ask) }) if serving => {
+            (EngineKind::Replicated, TaskKind::Act { act: Act::Resp(ask) }) if serving => {
                 self.replicated.act(moment, at, task.member, ask)
             }
-            (Which::Redis, TaskKind::Exec { argv }) if serving => self.redis.tool(moment, task.member, argv),
+            (EngineKind::Redis, TaskKind::Exec { argv }) if serving => {
+                self.redis.tool(moment, task.member, argv)
+            }
             (
-                Which::S3,
-                TaskKind::Act { act: Act::S3(S3Ask { what: S3What::Heal { token: Some(_), .. }, .. }) },
+                EngineKind::S3,
+                TaskKind::Act { act: Act::S3(S3Ask { what: S3Operation::Heal { token: Some(_), .. }, .. }) },
             ) if serving => self.s3.heal_all(moment.hosts, task.member, now),
-            (Which::S3, TaskKind::Act { act: Act::S3(ask) }) if serving => {
+            (EngineKind::S3, TaskKind::Act { act: Act::S3(ask) }) if serving => {
                 self.s3.ask(moment.hosts, task.member, &Ask::S3(ask.clone()), now)
             }
-            (Which::Postgres, TaskKind::Action { name }) if serving && name == "converge" => yes(""),
+            (EngineKind::Postgres, TaskKind::Action { name }) if serving && name == "converge" => yes(""),
             (_, TaskKind::FreeSpace) => yes("1"),
             _ => no("not simulated, or it does not run"),
         };
-        match said {
+        match response {
             Ok(answer) => TaskOutcome::Done { answer },
             Err(why) => TaskOutcome::Failed { why },
         }
@@ -386,30 +390,30 @@ impl Engines {
 
     /// Whether other members have this member's data, so that it can be destroyed without loss.
     #[must_use]
-    pub fn spares(&self, service: &Name, member: MemberId) -> bool {
-        match which(service) {
-            Which::Postgres => self.postgres.spares(member),
-            Which::Mariadb => self.mariadb.spares(member),
-            Which::Redis => self.redis.spares(member),
-            Which::Replicated => self.replicated.spares(member),
+    pub fn is_redundant(&self, service: &Name, member: MemberId) -> bool {
+        match engine_of(service) {
+            EngineKind::Postgres => self.postgres.is_redundant(member),
+            EngineKind::Mariadb => self.mariadb.is_redundant(member),
+            EngineKind::Redis => self.redis.is_redundant(member),
+            EngineKind::Replicated => self.replicated.is_redundant(member),
             // Replacing a NATS server is not modelled.
-            Which::Nats => false,
-            Which::S3 => self.s3.spares(member),
-            Which::Plain => self.postgres.spares(member),
+            EngineKind::Nats => false,
+            EngineKind::S3 => self.s3.is_redundant(member),
+            EngineKind::Plain => self.postgres.is_redundant(member),
         }
     }
 
     /// Whether the member is a Redis cluster replica whose master has lost its data.
     #[must_use]
     pub fn is_last_copy(&self, service: &Name, member: MemberId) -> bool {
-        which(service) == Which::Redis && self.redis.is_last_copy(member)
+        engine_of(service) == EngineKind::Redis && self.redis.is_last_copy(member)
     }
 
     /// Destroys a stopped member's data but keeps its identity. Returns false if its model does not support that.
     pub fn empty(&mut self, service: &Name, member: MemberId) -> bool {
-        match which(service) {
-            Which::Redis => self.redis.empty(member),
-            Which::Replicated => return self.replicated.empty(member),
+        match engine_of(service) {
+            EngineKind::Redis => self.redis.empty(member),
+            EngineKind::Replicated => return self.replicated.empty(member),
             _ => return false,
         }
         true
@@ -417,18 +421,18 @@ impl Engines {
 
     /// The hosts that take part in an unfinished hash slot migration.
     #[must_use]
-    pub fn in_between(&self) -> Vec<usize> {
+    pub fn migrating_hosts(&self) -> Vec<usize> {
         self.redis.moving()
     }
 
     /// Records an operator's confirmation that a host is off, or that its Redis data may be lost.
-    pub fn word(&mut self, host: usize, now: u64) {
-        self.replicated.word(host, now);
+    pub fn confirm_off(&mut self, host: usize, now: u64) {
+        self.replicated.confirm_off(host, now);
     }
 
     /// Records an operator's confirmation that PostgreSQL may lose the rows that only removed hosts have.
-    pub fn off_for_good(&mut self, hosts: &[FakeHost]) {
-        self.postgres.without(hosts);
+    pub fn accept_postgres_loss(&mut self, hosts: &[FakeHost]) {
+        self.postgres.accept_loss(hosts);
     }
 
     /// The members of PostgreSQL that have every acknowledged row.
@@ -456,28 +460,28 @@ impl Engines {
 
     /// Makes the etcd member on this host the leader. The next election takes `election` milliseconds.
     pub fn lead_etcd_from(&mut self, host: &FakeHost, election: u64) {
-        self.postgres.locks.lead_from(host, election);
+        self.postgres.etcd_cluster.lead_from(host, election);
     }
 
     /// Nothing fills etcd's files in this run.
     pub const fn skip_etcd_spills(&mut self) {
-        self.postgres.locks.skip_spills();
+        self.postgres.etcd_cluster.skip_spills();
     }
 
     /// Flushes what synced MariaDB members have received, so that a following host loss may not lose it.
-    pub fn write_down(&mut self) {
-        self.mariadb.write_down();
+    pub fn flush_received(&mut self) {
+        self.mariadb.flush_received();
     }
 
     /// Records an operator's confirmation that MariaDB may lose the rows that only lost volumes had.
-    pub fn begin_without(&mut self) {
-        self.mariadb.begin_without();
+    pub fn accept_mariadb_loss(&mut self) {
+        self.mariadb.accept_mariadb_loss();
     }
 
     /// Why some engine has not converged, if one has not.
     #[must_use]
     pub fn missing(&self, hosts: &[FakeHost]) -> Option<String> {
-        let postgres = || (!self.postgres.whole()).then(|| "no synchronous standby streams".to_owned());
+        let postgres = || (!self.postgres.has_standby()).then(|| "no synchronous standby streams".to_owned());
         postgres()
             .or_else(|| self.mariadb.missing())
             .or_else(|| self.redis.missing())
@@ -488,9 +492,9 @@ impl Engines {
 }
 
 /// Converts a response to a probe's answer. An error starts with its HTTP status, if the server responded.
-fn answer(said: Said) -> Answer {
-    let code = said
+fn answer(response: EngineResponse) -> Answer {
+    let code = response
         .as_ref()
         .map_or_else(|why| why.split(' ').next().and_then(|code| code.parse().ok()), |_| Some(200));
-    Answer { ok: said.is_ok(), code, body: said.unwrap_or_else(|why| why) }
+    Answer { ok: response.is_ok(), code, body: response.unwrap_or_else(|why| why) }
 }

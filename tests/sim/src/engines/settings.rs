@@ -12,7 +12,7 @@ use muster_model::plan::{Rendered, Run};
 use muster_model::time::Timestamp;
 use serde_json::{Value, json};
 
-use super::{POSTGRES, Said, file, yes};
+use super::{EngineResponse, POSTGRES, file, yes};
 use crate::host::FakeHost;
 use crate::world::TICK;
 
@@ -48,7 +48,7 @@ fn written(host: &FakeHost, member: MemberId) -> String {
 }
 
 /// The output of a settings check.
-pub fn check(command: &[String]) -> Said {
+pub fn check(command: &[String]) -> EngineResponse {
     match command.iter().any(|word| word.contains(REJECTED)) {
         true => yes("rejected\nFATAL: no such value"),
         false => yes("accepted\n"),
@@ -85,7 +85,7 @@ impl Settings {
                 } else {
                     starts
                         && container.seen.slot.service.as_str() == super::MARIADB
-                        && has(&container.made_of.rendered, FATAL)
+                        && has(&container.created_from.rendered, FATAL)
                 };
                 if let Some(container) = host.containers.get_mut(&id).filter(|_| fails && starts) {
                     container.serves_at = now + AGAIN;

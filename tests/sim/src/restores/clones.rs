@@ -16,8 +16,8 @@ use super::containers::{Containers, DAMAGED, MASKED, restored};
 use super::disturb::{bad_weather, confirm, fault};
 use super::{APP, QUIET, REPAIR, apply, with_repository};
 use crate::oracle::unfinished;
-use crate::scenario::{Failure, Tally, outcome};
-use crate::world::{FAIR, World, name};
+use crate::scenario::{Failure, RunStats, outcome};
+use crate::world::{RELIABLE, World, name};
 
 const CLONE: &str = "staging";
 /// The longest phase with faults, in milliseconds.
@@ -40,7 +40,7 @@ struct Run {
 ///
 /// # Errors
 /// An invariant was broken, or the platform did not recover.
-pub fn run(seed: u64) -> Result<Tally, Failure> {
+pub fn run(seed: u64) -> Result<RunStats, Failure> {
     let mut run = Run {
         world: with_repository(seed),
         containers: Containers::default(),
@@ -102,13 +102,13 @@ impl Run {
             self.tick()?;
             if self.world.now.is_multiple_of(1_000) {
                 fault(&mut self.world);
-                self.meddle();
+                self.act_randomly();
             }
         }
         Ok(())
     }
 
-    fn meddle(&mut self) {
+    fn act_randomly(&mut self) {
         let is_clone = self.last_permitted.is_none();
         match self.world.rng.below(100) {
             0..=4 => self.refresh(),
@@ -134,7 +134,7 @@ impl Run {
 
     /// All faults end. Returns the time until the platform was healthy and `is_done` held.
     fn settle(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<u64, String> {
-        self.world.weather = FAIR;
+        self.world.message_faults = RELIABLE;
         let began = self.world.now;
         let (mut missing, mut wrong_at) = (String::new(), began);
         while self.world.now < began + REPAIR {

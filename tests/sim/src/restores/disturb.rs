@@ -5,14 +5,15 @@ use muster_core::state::SwapStep;
 use muster_core::state::command::{CommandKind, Verb};
 
 use super::APP;
-use crate::world::{Weather, World, name};
+use crate::world::{MessageFaults, World, name};
 
 /// How long an operator keeps a host off after confirming that it is: longer than any message travels.
 const KEPT_OFF: u64 = 60_000;
 
 pub fn bad_weather(world: &mut World) {
     let rng = &mut world.rng;
-    world.weather = Weather { lost: rng.below(200), doubled: rng.below(200), delay: rng.between(50, 1_000) };
+    world.message_faults =
+        MessageFaults { lost: rng.below(200), duplicated: rng.below(200), delay: rng.between(50, 1_000) };
 }
 
 /// Called once a second.

@@ -27,14 +27,14 @@ use serde_json::{Value, json};
 use self::containers::{Containers, DAMAGED, restored};
 use self::disturb::{bad_weather, confirm, fault};
 use crate::oracle::unfinished;
-use crate::scenario::{Failure, Tally, outcome};
-use crate::world::{FAIR, World, name};
+use crate::scenario::{Failure, RunStats, outcome};
+use crate::world::{RELIABLE, World, name};
 
 const APP: &str = "wiki";
-/// The length of the phase with faults, and the time in which everything must come right, in milliseconds.
+/// The length of the fault phase, and the deadline for convergence, in milliseconds.
 const FAULTS: u64 = 400_000;
 const REPAIR: u64 = 600_000;
-/// Everything must stay right for this long, so that no older plan is on its way.
+/// How long the platform must stay converged, so that no older plan is still in transit.
 const QUIET: u64 = 5_000;
 
 /// One seed.
@@ -53,7 +53,7 @@ struct Run {
 ///
 /// # Errors
 /// An invariant was broken, or the platform did not recover.
-pub fn run(seed: u64) -> Result<Tally, Failure> {
+pub fn run(seed: u64) -> Result<RunStats, Failure> {
     let (world, containers) = (with_repository(seed), Containers::default());
     let mut run =
         Run { world, containers, used: BTreeMap::new(), is_created: false, checked: BTreeSet::new() };
@@ -113,7 +113,7 @@ impl Run {
             self.tick()?;
             if self.world.now.is_multiple_of(1_000) {
                 fault(&mut self.world);
-                self.meddle();
+                self.act_randomly();
             }
         }
         self.repair()
@@ -189,7 +189,7 @@ impl Run {
         Ok(())
     }
 
-    fn meddle(&mut self) {
+    fn act_randomly(&mut self) {
         match self.world.rng.below(100) {
             0..=5 => self.restore("good"),
             6 => self.restore(DAMAGED),
@@ -238,14 +238,15 @@ impl Run {
         }
     }
 
-    /// All faults end. An operator acts only if a cancelled operation left the app held. Returns the time until all was right.
+    /// Ends all faults, and returns the time until convergence. An operator acts only if a cancelled operation left the app
+    /// held.
     fn repair(&mut self) -> Result<u64, String> {
-        self.world.weather = FAIR;
+        self.world.message_faults = RELIABLE;
         let began = self.world.now;
         let (mut missing, mut wrong_at) = (String::new(), began);
         while self.world.now < began + REPAIR {
             self.tick()?;
-            if self.world.state.held.contains(&name(APP)) && self.world.at_rest() {
+            if self.world.state.held.contains(&name(APP)) && self.world.is_quiescent() {
                 self.restore("last");
             }
             match unfinished(&self.world).or_else(|| self.untidy()) {

@@ -66,7 +66,7 @@ impl Run {
             if service.is_some_and(|row| row.removing.is_none()) {
                 run.world.enter(CommandKind::RemoveService { service: name(APP), destroy: true });
             }
-            Ok(!run.world.state.services.contains_key(&name(APP)) && run.world.at_rest())
+            Ok(!run.world.state.services.contains_key(&name(APP)) && run.world.is_quiescent())
         })?;
         self.world.apply_spec(Arc::unwrap_or_clone(spec));
         Ok(())

@@ -117,7 +117,7 @@ fn receive(host: &mut FakeHost, own: &mut Copies, plan: &HostPlan) {
         .collect();
 }
 
-/// Absent if the receiver cannot take the volume.
+/// `None` if the receiver cannot take the volume.
 fn send(world: &mut World, at: usize, id: MemberId, order: &SendOrder) -> Option<()> {
     let (now, host, to) = (world.now, &world.hosts[at], reachable(world, at, order.to)?);
     let volume = host.volumes.get(&id).filter(|_| !host.disk_stall.contains(&now))?.clone();

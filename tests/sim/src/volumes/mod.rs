@@ -19,9 +19,9 @@ use serde_json::{Value, json};
 pub use self::copies::Copies;
 use crate::oracle::unfinished;
 use crate::restores::Quarantine;
-use crate::scenario::{Failure, Tally, end_faults, outcome};
+use crate::scenario::{Failure, RunStats, end_faults, outcome};
 use crate::uses::APP;
-use crate::world::{Weather, World, name};
+use crate::world::{MessageFaults, World, name};
 
 /// In milliseconds.
 const MAX_LOSS: u64 = 30_000;
@@ -47,7 +47,7 @@ struct Run {
 ///
 /// # Errors
 /// An invariant was broken, or the app did not recover.
-pub fn run(seed: u64, is_guarded: bool) -> Result<Tally, Failure> {
+pub fn run(seed: u64, is_guarded: bool) -> Result<RunStats, Failure> {
     let (mut app, has_standby) =
         (json!({ "kind": "app", "image": "demo/wiki:1", "volumes": ["data:/data"] }), seed % 5 != 4);
     if has_standby {
@@ -81,8 +81,8 @@ impl Run {
     fn play(&mut self, has_standby: bool) -> Result<u64, String> {
         self.repair()?;
         let rng = &mut self.world.rng;
-        self.world.weather =
-            Weather { lost: rng.below(150), doubled: rng.below(150), delay: rng.between(50, 1_000) };
+        self.world.message_faults =
+            MessageFaults { lost: rng.below(150), duplicated: rng.below(150), delay: rng.between(50, 1_000) };
         let (end, rate) = (self.world.now + FAULTS, rng.between(20, 120));
         while self.world.now < end {
             self.tick()?;

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::Run;
 use crate::engines::{POSTGRES, REPLICATED};
 use crate::host::FakeHost;
-use crate::scenario::{Failure, Tally, outcome};
+use crate::scenario::{Failure, RunStats, outcome};
 use crate::uses::APP;
 use crate::world::{TICK, name};
 
@@ -25,7 +25,7 @@ const STALL_TARGET: u64 = 22_000;
 ///
 /// # Errors
 /// A repair cost more than waiting, or did not happen.
-pub fn run(seed: u64) -> Result<Tally, Failure> {
+pub fn run(seed: u64) -> Result<RunStats, Failure> {
     let standby = json!({ "every": "30s", "failover": "automatic", "max_loss": "10m" });
     let services = json!({
         APP: { "kind": "app", "image": "demo/wiki:1", "volumes": ["data:/data"], "standby": standby },

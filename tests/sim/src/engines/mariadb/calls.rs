@@ -7,11 +7,11 @@ use serde_json::json;
 use super::process::{Process, Stage};
 use super::rows::Row;
 use super::{Galera, View};
-use crate::engines::{Said, no, yes};
+use crate::engines::{EngineResponse, no, yes};
 use crate::plant::Plant;
 
 /// For this long after its start, a server that has never responded is reported as `Joining`.
-const BEGINS: u64 = 20_000;
+const STARTUP: u64 = 20_000;
 const BEAT_STALE: u64 = 3_000;
 const NO_HISTORY: &str = "00000000-0000-0000-0000-000000000000";
 
@@ -21,7 +21,7 @@ fn uuid(history: u32) -> String {
 
 impl Galera {
     /// Responds to a probe.
-    pub fn ask(&self, member: MemberId, ask: &Ask, now: u64) -> Said {
+    pub fn ask(&self, member: MemberId, ask: &Ask, now: u64) -> EngineResponse {
         if self.processes.get(&member).is_some_and(|process| process.arbiter) {
             // An arbitrator only accepts connections.
             return if matches!(ask, Ask::Tcp { .. }) { yes("") } else { no("no answer") };
@@ -43,13 +43,14 @@ impl Galera {
     fn status(&self, member: MemberId, process: &Process, view: Option<&View>, now: u64) -> String {
         let leaving = process.leaving;
         let Some(view) = view else {
-            let begins = process.stage == Stage::Apart && !process.looked && now - process.begun < BEGINS;
+            let begins =
+                process.stage == Stage::NonPrimary && !process.responded && now - process.begun < STARTUP;
             return match process.stage {
-                Stage::Apart if process.looked => {
+                Stage::NonPrimary if process.responded => {
                     json!({ "state": "Initialized", "primary": false, "leaving": leaving, "why": "no primary component" })
                 }
                 _ if begins => json!({ "state": "Joining", "leaving": leaving, "why": "waits for the others" }),
-                Stage::Apart => json!({ "leaving": leaving, "why": "waits for the others" }),
+                Stage::NonPrimary => json!({ "leaving": leaving, "why": "waits for the others" }),
                 _ => json!({ "leaving": leaving, "why": "starting" }),
             }
             .to_string();
@@ -57,14 +58,14 @@ impl Galera {
         if let Stage::Joining { .. } = process.stage {
             return json!({ "state": "Joining", "leaving": leaving, "why": "joins" }).to_string();
         }
-        let copies = |other: &Process| matches!(other.stage, Stage::Joining { whole: true, .. });
+        let copies = |other: &Process| matches!(other.stage, Stage::Joining { complete: true, .. });
         let others = || view.members.iter().filter_map(|id| Some((id, self.processes.get(id)?)));
         let copying = others().any(|(_, other)| copies(other));
         let writer = self.rows.writer(view.at);
         let donor =
             others().find(|(id, other)| other.stage == Stage::Synced && **id != writer).map(|(id, _)| *id);
         let gives = copying && donor.unwrap_or(writer) == member;
-        let beats = process.beaten.is_some_and(|at| now - at <= BEAT_STALE);
+        let beats = process.committed_at.is_some_and(|at| now - at <= BEAT_STALE);
         json!({
             "primary": true,
             "state": if gives { "Donor/Desynced" } else { "Synced" },
@@ -81,7 +82,7 @@ impl Galera {
     }
 
     /// Runs a command in a running container.
-    pub fn exec(&mut self, member: MemberId, argv: &[String]) -> Said {
+    pub fn exec(&mut self, member: MemberId, argv: &[String]) -> EngineResponse {
         let verb = argv.last().map_or("", String::as_str);
         let process = self.processes.get(&member).filter(|process| process.stage == Stage::Synced);
         let view = process.and_then(|process| process.view);
@@ -108,7 +109,7 @@ impl Galera {
     }
 
     /// As `grow.py`: gives a volume a position in the cluster of its own identity, and marks it.
-    fn convert(&mut self, member: MemberId, identity: &str, now: u64) -> Said {
+    fn convert(&mut self, member: MemberId, identity: &str, now: u64) -> EngineResponse {
         let is_it = |at: &Row| uuid(self.rows.history(*at)) == identity;
         let Some(disk) = self.disks.get_mut(&member).filter(|disk| disk.at.as_ref().is_some_and(is_it))
         else {
@@ -119,7 +120,7 @@ impl Galera {
     }
 
     /// Runs a one-shot on the volume of a stopped member.
-    pub fn one_shot(&mut self, member: MemberId, command: &[String], now: u64) -> Said {
+    pub fn one_shot(&mut self, member: MemberId, command: &[String], now: u64) -> EngineResponse {
         if let [.., verb, identity] = command
             && verb == "convert"
         {

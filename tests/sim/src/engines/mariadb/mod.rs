@@ -22,13 +22,13 @@ use crate::plant::Plant;
 /// The silence after which a member is evicted from the view.
 const SUSPECT: u64 = 5_000;
 /// The time after which a server that lost its primary component is restarted.
-const APART: u64 = 5_000;
+const NON_PRIMARY_MAX: u64 = 5_000;
 /// How long a bootstrap mark is valid.
-const MARKED: u64 = 600_000;
+const MARK_TTL: u64 = 600_000;
 /// The longest time that a restarted member waits for its eviction from the old view.
-const MISSED: u64 = 40_000;
+const EVICTION_WAIT: u64 = 40_000;
 /// The durations of initialization, incremental state transfer and full state transfer, in milliseconds.
-const MAKING: u64 = 2_000;
+const INITIALIZATION: u64 = 2_000;
 const CATCH_UP: u64 = 1_000;
 const COPY: (u64, u64) = (2_000, 6_000);
 
@@ -40,7 +40,7 @@ struct Disk {
     /// The saved last view, which a clean shutdown removes.
     view: Option<LastView>,
     /// The last view for which it has every row committed before that view.
-    whole: Option<u64>,
+    complete: Option<u64>,
     /// It was the last member to shut down cleanly.
     last_to_stop: bool,
     /// A bootstrap mark: the position from which the next start may bootstrap the cluster, and when it was set.
@@ -101,7 +101,7 @@ impl Galera {
         self.processes.retain(|id, process| running.contains(&(*id, process.host)));
         for (member, at) in &running {
             if !self.processes.contains_key(member) {
-                self.begin(moment, *member, *at);
+                self.start(moment, *member, *at);
             }
         }
         self.note();
@@ -109,37 +109,38 @@ impl Galera {
         let groups = self.groups(moment);
         self.split(&groups, moment);
         self.recover(&groups, moment.now);
-        self.start_anew(moment);
+        self.restart_non_primary(moment);
         self.join(&groups, moment)?;
         self.write(&groups, moment)
     }
 
     /// Starts a process, in the stage that the supervisor chooses from its configuration and data.
-    fn begin(&mut self, moment: &Moment<'_>, member: MemberId, at: usize) {
+    fn start(&mut self, moment: &Moment<'_>, member: MemberId, at: usize) {
         let host = &moment.hosts[at];
         let Some(container) = host.containers.get(&member) else { return };
         let own = container.seen.addresses.values().next().copied();
         if container.seen.slot.service.as_str() == ARBITRATOR {
-            let peers = process::voted(file(host, member, "/muster/garbd.cnf"));
-            let process = Process::new(at, moment.now, own, peers, Stage::Apart);
+            let peers = process::arbitrator_peers(file(host, member, "/muster/garbd.cnf"));
+            let process = Process::new(at, moment.now, own, peers, Stage::NonPrimary);
             self.arbiters.insert(member);
             self.processes.insert(member, Process { arbiter: true, ..process });
             return;
         }
         let form = container.seen.first;
-        let peers = process::told(file(host, member, "/muster/member.json"));
-        let cluster = container.made_of.rendered.files.iter().any(|file| file.path == "/muster/peers.cnf");
+        let peers = process::member_peers(file(host, member, "/muster/member.json"));
+        let cluster =
+            container.created_from.rendered.files.iter().any(|file| file.path == "/muster/peers.cnf");
         let disk = self.disks.get_mut(&member);
-        let makes = disk.is_none() && (form || !cluster);
+        let initializes = disk.is_none() && (form || !cluster);
         if let Some(disk) = disk {
             disk.last_to_stop = false;
             disk.standalone |= !cluster;
             disk.view = disk.view.take().filter(|_| !disk.standalone);
         }
         let stage = match () {
-            () if makes => Stage::Making { until: moment.now + MAKING },
-            () if !cluster => Stage::Begins { anew: false },
-            () => Stage::Missed,
+            () if initializes => Stage::Initializing { until: moment.now + INITIALIZATION },
+            () if !cluster => Stage::Bootstraps { by_mark: false },
+            () => Stage::AwaitsEviction,
         };
         let process = Process { cluster, ..Process::new(at, moment.now, own, peers, stage) };
         self.processes.insert(member, process);
@@ -152,20 +153,21 @@ impl Galera {
             let now = moment.now;
             let (stage, begun) = (self.processes[&member].stage, self.processes[&member].begun);
             match stage {
-                Stage::Making { until } if until <= now => self.make(moment, member)?,
-                Stage::Begins { anew } => {
-                    if anew {
-                        self.judge_begin(moment, member)?;
+                Stage::Initializing { until } if until <= now => self.initialize(moment, member)?,
+                Stage::Bootstraps { by_mark } => {
+                    if by_mark {
+                        self.check_bootstrap(moment, member)?;
                     }
                     let at = self.disks.get(&member).and_then(|disk| disk.at);
                     if let Some(at) = at {
                         self.install([member].into(), at, now);
                     }
                 }
-                Stage::Missed if self.is_missed(moment, member, now - begun >= MISSED) => {
-                    let anew = self.begins_by_mark(moment, member);
+                Stage::AwaitsEviction if self.is_evicted(moment, member, now - begun >= EVICTION_WAIT) => {
+                    let by_mark = self.take_bootstrap_mark(moment, member);
                     if let Some(process) = self.processes.get_mut(&member) {
-                        process.stage = if anew { Stage::Begins { anew } } else { Stage::Apart };
+                        process.stage =
+                            if by_mark { Stage::Bootstraps { by_mark } } else { Stage::NonPrimary };
                     }
                 }
                 _ => {}
@@ -176,7 +178,7 @@ impl Galera {
 
     /// Whether no reachable peer still has the member in its view, or the wait has timed out. If so, its saved view is
     /// discarded when a peer has a live view, or when it may lack rows from before the saved one.
-    fn is_missed(&mut self, moment: &Moment<'_>, member: MemberId, late: bool) -> bool {
+    fn is_evicted(&mut self, moment: &Moment<'_>, member: MemberId, late: bool) -> bool {
         let me = &self.processes[&member];
         let views: Vec<u64> = self
             .processes
@@ -190,19 +192,19 @@ impl Galera {
             return false;
         }
         if let Some(disk) = self.disks.get_mut(&member) {
-            let whole = disk.whole;
-            disk.view = disk.view.take().filter(|(id, _)| views.is_empty() && whole == Some(*id));
+            let complete = disk.complete;
+            disk.view = disk.view.take().filter(|(id, _)| views.is_empty() && complete == Some(*id));
         }
         true
     }
 
     /// The supervisor restarts a server that lost its primary component, so that it can recover the saved view with other
     /// restarted members. A server that has never responded keeps waiting.
-    fn start_anew(&self, moment: &mut Moment<'_>) {
+    fn restart_non_primary(&self, moment: &mut Moment<'_>) {
         for (member, process) in &self.processes {
-            let serves_none = process.stage == Stage::Apart && process.looked && !process.arbiter;
+            let serves_none = process.stage == Stage::NonPrimary && process.responded && !process.arbiter;
             let fell = process.fell.filter(|_| serves_none);
-            if fell.is_some_and(|(since, _)| moment.now - since >= APART)
+            if fell.is_some_and(|(since, _)| moment.now - since >= NON_PRIMARY_MAX)
                 && let Some(container) = moment.hosts[process.host].containers.get_mut(member)
             {
                 container.seen.state = ContainerPhase::Stopped { code: 1 };
@@ -212,26 +214,26 @@ impl Galera {
 
     /// Consumes the bootstrap mark, and returns whether it is valid: it has not expired, matches the position, and no
     /// reachable peer has a view or is bootstrapping.
-    fn begins_by_mark(&mut self, moment: &Moment<'_>, member: MemberId) -> bool {
+    fn take_bootstrap_mark(&mut self, moment: &Moment<'_>, member: MemberId) -> bool {
         let lies = self.plant == Some(Plant::PositionLies);
         let me = &self.processes[&member];
         let begun = self.processes.values().any(|other| {
             let known = other.own.is_some_and(|address| me.peers.contains(&address)) && !other.arbiter;
-            let begins = other.view.is_some() || matches!(other.stage, Stage::Begins { .. });
+            let begins = other.view.is_some() || matches!(other.stage, Stage::Bootstraps { .. });
             known && begins && moment.links(me.host, other.host, MARIADB)
         });
         let Some(disk) = self.disks.get_mut(&member) else { return false };
-        let marked = disk.mark.take().filter(|(_, since)| !begun && moment.now - since <= MARKED);
+        let marked = disk.mark.take().filter(|(_, since)| !begun && moment.now - since <= MARK_TTL);
         marked.is_some_and(|(mark, _)| Some(mark) == disk.at || lies)
     }
 
-    fn make(&mut self, moment: &mut Moment<'_>, member: MemberId) -> Result<(), String> {
+    fn initialize(&mut self, moment: &mut Moment<'_>, member: MemberId) -> Result<(), String> {
         let cluster = self.processes[&member].cluster;
         if cluster && (self.acknowledged.is_some() || self.disks.values().any(|disk| disk.at.is_some())) {
             return Err(format!("member {member} made a second database"));
         }
         self.histories += 1;
-        let at = self.rows.begin(self.histories, member);
+        let at = self.rows.start(self.histories, member);
         self.disks.insert(member, Disk { at: Some(at), standalone: !cluster, ..Disk::default() });
         let host = self.processes[&member].host;
         moment.hosts[host].volumes.entry(member).or_default().data = true;
@@ -240,7 +242,7 @@ impl Galera {
     }
 
     /// Checks a bootstrap: no other primary component may exist, and no readable volume may be ahead.
-    fn judge_begin(&self, moment: &Moment<'_>, member: MemberId) -> Result<(), String> {
+    fn check_bootstrap(&self, moment: &Moment<'_>, member: MemberId) -> Result<(), String> {
         if self.views.values().any(|view| !view.members.is_empty()) {
             return Err(format!("member {member} begins a second cluster"));
         }
@@ -273,7 +275,9 @@ impl Galera {
     /// A clean shutdown hands over the writer role and leaves the view. If a peer does not respond, it looks like a crash to
     /// the others. A server that has never responded ignores the signal, and is killed.
     fn leave(&mut self, moment: &Moment<'_>, member: MemberId, running: &[(MemberId, usize)]) {
-        let Some(process) = self.processes.get_mut(&member).filter(|process| process.looked) else { return };
+        let Some(process) = self.processes.get_mut(&member).filter(|process| process.responded) else {
+            return;
+        };
         let (from, view) = (process.host, process.view.take());
         if let Some(disk) = self.disks.get_mut(&member) {
             disk.view = None;
@@ -289,20 +293,20 @@ impl Galera {
         if view.members.iter().any(|other| *other != member && !alive(other)) {
             return;
         }
-        let heir = self.processes.iter().find(|(other, process)| {
+        let successor = self.processes.iter().find(|(other, process)| {
             **other != member
                 && process.view == Some(id)
                 && process.stage == Stage::Synced
                 && !process.leaving
         });
-        let heir = heir.map(|(other, _)| *other);
+        let successor = successor.map(|(other, _)| *other);
         let synced = self.processes[&member].stage == Stage::Synced;
         if synced
             && view.missing_since.is_none()
             && self.rows.writer(view.at) == member
-            && let Some(heir) = heir
+            && let Some(successor) = successor
         {
-            view.at = self.rows.write(view.at, heir);
+            view.at = self.rows.write(view.at, successor);
         }
         if let Some(disk) = self.disks.get_mut(&member) {
             if synced {
@@ -322,15 +326,15 @@ impl Galera {
     }
 
     /// Whether at least two other members are synced in a complete view.
-    pub fn spares(&self, member: MemberId) -> bool {
-        let mut whole = self.views.values().filter(|view| view.missing_since.is_none());
-        let Some(view) = whole.next() else { return false };
+    pub fn is_redundant(&self, member: MemberId) -> bool {
+        let mut complete = self.views.values().filter(|view| view.missing_since.is_none());
+        let Some(view) = complete.next() else { return false };
         let synced = |id: &&MemberId| self.processes.get(id).is_some_and(|p| p.stage == Stage::Synced);
         view.members.iter().filter(synced).filter(|id| **id != member).count() >= 2
     }
 
     /// Flushes to disk what synced servers have received, which includes every acknowledged row.
-    pub fn write_down(&mut self) {
+    pub fn flush_received(&mut self) {
         for (member, process) in self.processes.iter().filter(|(_, process)| process.stage == Stage::Synced) {
             if let Some(disk) = self.disks.get_mut(member) {
                 disk.at = process.at.or(disk.at);
@@ -340,7 +344,7 @@ impl Galera {
     }
 
     /// Accepts the loss of acknowledged rows that no remaining disk has. The writer acknowledges before the others apply.
-    pub fn begin_without(&mut self) {
+    pub fn accept_mariadb_loss(&mut self) {
         let left = self.disks.values().filter_map(|disk| disk.at).chain(self.kept);
         let left = left.max_by_key(|at| self.rows.seqno(*at));
         self.acknowledged = match (self.acknowledged, left) {

@@ -11,15 +11,22 @@ use super::rows::Row;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// Initializes the first database.
-    Making { until: u64 },
-    /// Bootstraps a cluster from its data. `marked` if a bootstrap mark allowed that.
-    Begins { anew: bool },
+    Initializing {
+        until: u64,
+    },
+    /// Bootstraps a cluster from its data. `by_mark` if a bootstrap mark allowed that.
+    Bootstraps {
+        by_mark: bool,
+    },
     /// Waits until the others have evicted its previous process.
-    Missed,
+    AwaitsEviction,
     /// Runs outside any primary component.
-    Apart,
+    NonPrimary,
     /// Receives an incremental or a full state transfer.
-    Joining { until: u64, whole: bool },
+    Joining {
+        until: u64,
+        complete: bool,
+    },
     Synced,
     /// An arbitrator in a view: it has a vote and no rows.
     Votes,
@@ -28,7 +35,7 @@ pub enum Stage {
 impl Stage {
     /// Whether it takes part in group communication.
     pub const fn speaks(self) -> bool {
-        matches!(self, Self::Joining { .. } | Self::Synced | Self::Apart | Self::Votes)
+        matches!(self, Self::Joining { .. } | Self::Synced | Self::NonPrimary | Self::Votes)
     }
 }
 
@@ -55,9 +62,9 @@ pub struct Process {
     /// The newest row that it has received, which may not be on its disk yet.
     pub at: Option<Row>,
     /// It has responded at least once.
-    pub looked: bool,
+    pub responded: bool,
     /// The time of its last commit, while it is the writer.
-    pub beaten: Option<u64>,
+    pub committed_at: Option<u64>,
     /// A clean shutdown was requested.
     pub leaving: bool,
 }
@@ -82,34 +89,34 @@ impl Process {
             last: None,
             fell: None,
             at: None,
-            looked: false,
-            beaten: None,
+            responded: false,
+            committed_at: None,
             leaving: false,
         }
     }
 
     /// Makes it a full member of its view.
     pub const fn arrive(&mut self) {
-        (self.stage, self.looked) = (if self.arbiter { Stage::Votes } else { Stage::Synced }, true);
+        (self.stage, self.responded) = (if self.arbiter { Stage::Votes } else { Stage::Synced }, true);
     }
 
     /// Takes it out of the primary component.
     pub fn fall(&mut self, now: u64) {
         self.fell = Some((now, self.stage == Stage::Synced));
         self.view = None;
-        self.stage = Stage::Apart;
+        self.stage = Stage::NonPrimary;
     }
 }
 
 /// The members' addresses in `member.json`.
-pub fn told(text: &str) -> Vec<Ipv4Addr> {
+pub fn member_peers(text: &str) -> Vec<Ipv4Addr> {
     let config: Value = serde_json::from_str(text).unwrap_or_default();
     let peers = config["peers"].as_object().into_iter().flatten();
     peers.filter_map(|(_, address)| address.as_str()?.parse().ok()).collect()
 }
 
 /// The members' addresses in the arbitrator's configuration.
-pub fn voted(text: &str) -> Vec<Ipv4Addr> {
+pub fn arbitrator_peers(text: &str) -> Vec<Ipv4Addr> {
     let list = text.lines().find_map(|line| line.strip_prefix("address=gcomm://")).unwrap_or_default();
     list.split(',').filter_map(|server| server.split(':').next()?.parse().ok()).collect()
 }

@@ -12,9 +12,9 @@ impl Galera {
     /// Restores the last view in each group that has none, once all members of that view are present.
     pub(super) fn recover(&mut self, groups: &[Group], now: u64) {
         for group in groups {
-            let apart = |id: &MemberId| self.processes.get(id).is_some_and(|p| p.stage == Stage::Apart);
+            let apart = |id: &MemberId| self.processes.get(id).is_some_and(|p| p.stage == Stage::NonPrimary);
             if group.iter().all(apart)
-                && let Some((members, at)) = self.ran_on(group).or_else(|| self.restarted(group))
+                && let Some((members, at)) = self.recover_running(group).or_else(|| self.restarted(group))
             {
                 self.install(members, at, now);
             }
@@ -23,7 +23,7 @@ impl Galera {
 
     /// Recovers from memory. Running servers recognize each other, but not a restarted member. The position comes from those
     /// that were synced in the newest view, even if others have more.
-    fn ran_on(&self, group: &Group) -> Option<(Group, Row)> {
+    fn recover_running(&self, group: &Group) -> Option<(Group, Row)> {
         let last = |id: &MemberId| self.processes.get(id)?.last.as_ref();
         let (view, members) = group.iter().filter_map(last).max_by_key(|(view, _)| *view)?;
         if self.plant == Some(Plant::VoteRevives)
@@ -44,7 +44,8 @@ impl Galera {
             return Some((members.clone(), self.disks.get(&only)?.at?));
         }
         let stood = |id: &MemberId| {
-            let process = self.processes.get(id).filter(|p| p.fell.is_some_and(|(_, in_step)| in_step))?;
+            let process =
+                self.processes.get(id).filter(|p| p.fell.is_some_and(|(_, was_synced)| was_synced))?;
             Some((process.last.as_ref()?.0, self.rows.seqno(process.at?), process.at?))
         };
         let (_, _, at) = group.iter().filter_map(stood).max()?;
@@ -72,8 +73,8 @@ impl Galera {
     /// Recovers from disk, if the group is exactly one saved view and all have restarted. The highest position wins.
     fn restarted(&self, group: &Group) -> Option<(Group, Row)> {
         let found = |id: &MemberId| {
-            let anew = self.processes.get(id).is_some_and(|process| process.last.is_none());
-            self.disks.get(id).filter(|_| anew)?.view.as_ref()
+            let is_restarted = self.processes.get(id).is_some_and(|process| process.last.is_none());
+            self.disks.get(id).filter(|_| is_restarted)?.view.as_ref()
         };
         let view = found(group.first()?)?;
         if view.1 != *group || !group.iter().all(|id| found(id) == Some(view)) {

@@ -24,7 +24,7 @@ impl Rows {
     }
 
     /// The first row of a new history.
-    pub fn begin(&mut self, history: u32, writer: MemberId) -> Row {
+    pub fn start(&mut self, history: u32, writer: MemberId) -> Row {
         self.put(Written { before: None, seqno: 0, history, writer })
     }
 

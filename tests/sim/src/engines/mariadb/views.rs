@@ -84,12 +84,12 @@ impl Galera {
             let Some((id, view)) = process.view.and_then(|id| Some((id, self.views.get(&id)?))) else {
                 continue;
             };
-            let Some(disk) = self.disks.get_mut(member).filter(|disk| disk.whole != Some(id)) else {
+            let Some(disk) = self.disks.get_mut(member).filter(|disk| disk.complete != Some(id)) else {
                 continue;
             };
             let further = |own: &Row| self.rows.seqno(*own) > self.rows.seqno(view.begun);
             disk.at = disk.at.filter(further).or(Some(view.begun));
-            disk.whole = Some(id);
+            disk.complete = Some(id);
         }
     }
 
@@ -97,7 +97,7 @@ impl Galera {
     pub(super) fn split(&mut self, groups: &[Group], moment: &Moment<'_>) {
         let now = moment.now;
         let ids: Vec<u64> = self.views.keys().copied().collect();
-        let goes_on = self.plant == Some(Plant::MinorityServes);
+        let minority_serves = self.plant == Some(Plant::MinorityServes);
         for id in ids {
             let Some(view) = self.views.get_mut(&id) else { continue };
             let here = |member: &MemberId| self.processes.get(member).is_some_and(|p| p.view == Some(id));
@@ -113,18 +113,18 @@ impl Galera {
             let since = *view.missing_since.get_or_insert(now);
             // A restarted member announces its own crash, except in a view with an arbitrator, which would not hear it.
             let arbitrated = view.members.iter().any(|id| self.arbiters.contains(id));
-            let told = |member: &MemberId| {
+            let announced = |member: &MemberId| {
                 let back = self
                     .processes
                     .get(member)
-                    .filter(|process| process.stage == Stage::Missed && !arbitrated);
+                    .filter(|process| process.stage == Stage::AwaitsEviction && !arbitrated);
                 let hear = |other: &MemberId| {
                     back.is_some_and(|back| moment.links(back.host, self.processes[other].host, MARIADB))
                 };
                 parts.iter().flatten().any(hear)
             };
-            let all_told = parts.len() == 1 && view.members.iter().all(|m| here(m) || told(m));
-            if now - since < SUSPECT && !parts.is_empty() && !all_told {
+            let all_announced = parts.len() == 1 && view.members.iter().all(|m| here(m) || announced(m));
+            if now - since < SUSPECT && !parts.is_empty() && !all_announced {
                 continue;
             }
             let (all, at) = (view.members.len(), view.at);
@@ -132,7 +132,7 @@ impl Galera {
             self.views.remove(&id);
             for part in parts {
                 let arbiter = part.iter().any(|id| self.arbiters.contains(id));
-                if (part.len() + if arbiter { 0 } else { absent }) * 2 > all || goes_on {
+                if (part.len() + if arbiter { 0 } else { absent }) * 2 > all || minority_serves {
                     self.renew(part, at, now);
                     continue;
                 }
@@ -156,8 +156,9 @@ impl Galera {
             let Some(view) = self.views.get(&id).filter(|view| view.missing_since.is_none()).cloned() else {
                 continue;
             };
-            let apart =
-                |id: &&MemberId| self.processes.get(id).is_some_and(|p| p.stage == Stage::Apart && p.cluster);
+            let apart = |id: &&MemberId| {
+                self.processes.get(id).is_some_and(|p| p.stage == Stage::NonPrimary && p.cluster)
+            };
             let joiners: Vec<MemberId> = group.iter().filter(apart).copied().collect();
             for member in &joiners {
                 self.take(moment, *member, view.at);
@@ -185,7 +186,7 @@ impl Galera {
             // A full state transfer first discards the old data.
             disk.at = None;
         }
-        process.stage = Stage::Joining { until: moment.now + span, whole: !part };
+        process.stage = Stage::Joining { until: moment.now + span, complete: !part };
         let volume = moment.hosts[host].volumes.entry(member).or_default();
         volume.data = true;
     }
@@ -198,7 +199,7 @@ impl Galera {
                 continue;
             };
             process.stage = Stage::Synced;
-            process.looked = true;
+            process.responded = true;
             process.at = Some(view.at);
             if let Some(disk) = self.disks.get_mut(member) {
                 disk.at = Some(view.at);
@@ -255,7 +256,7 @@ impl Galera {
             };
             let before = process.at;
             process.at = Some(at);
-            process.beaten = (*member == writer).then_some(moment.now);
+            process.committed_at = (*member == writer).then_some(moment.now);
             let applied = if *member == writer { Some(at) } else { before };
             if let Some(disk) = self.disks.get_mut(member)
                 && (*member == writer || moment.rng.chance(700))

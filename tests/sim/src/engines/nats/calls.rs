@@ -5,13 +5,13 @@ use muster_model::plan::Ask;
 use serde_json::json;
 
 use super::Nats;
-use crate::engines::{Said, no, yes};
+use crate::engines::{EngineResponse, no, yes};
 use crate::host::FakeHost;
 use crate::plant::Plant;
 
 impl Nats {
     /// Responds to a probe.
-    pub fn ask(&self, hosts: &[FakeHost], member: MemberId, ask: &Ask, now: u64) -> Said {
+    pub fn ask(&self, hosts: &[FakeHost], member: MemberId, ask: &Ask, now: u64) -> EngineResponse {
         let (Ask::Http(ask), true) = (ask, self.processes.contains_key(&member)) else {
             return no("no answer");
         };

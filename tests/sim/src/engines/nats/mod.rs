@@ -31,7 +31,7 @@ struct Process {
     /// When it has caught up with the leader. `None` without a leader.
     current_at: Option<u64>,
     /// A clean shutdown was requested.
-    over: bool,
+    stopping: bool,
 }
 
 #[derive(Debug, Default)]
@@ -58,11 +58,11 @@ impl Nats {
         if running.is_empty() && self.disks.is_empty() {
             return Ok(());
         }
-        self.judge_stops(moment)?;
+        self.check_stops(moment)?;
         self.end(moment, &running);
         for (member, at) in &running {
             if !self.processes.contains_key(member) {
-                self.begin(moment, *member, *at);
+                self.start(moment, *member, *at);
             }
         }
         self.elect(moment)?;
@@ -73,16 +73,16 @@ impl Nats {
 
     /// Removes the processes that have ended. A power cut discards their unsynced messages.
     fn end(&mut self, moment: &mut Moment<'_>, running: &[(MemberId, usize)]) {
-        let is_over = |id: &MemberId, process: &Process| {
+        let has_ended = |id: &MemberId, process: &Process| {
             !running.contains(&(*id, process.host))
-                || process.over
+                || process.stopping
                 || moment.hosts[process.host].cuts != process.cuts
         };
-        let over: Vec<MemberId> =
-            self.processes.iter().filter(|(id, p)| is_over(id, p)).map(|(id, _)| *id).collect();
-        for member in over {
+        let stopping: Vec<MemberId> =
+            self.processes.iter().filter(|(id, p)| has_ended(id, p)).map(|(id, _)| *id).collect();
+        for member in stopping {
             let Some(process) = self.processes.remove(&member) else { continue };
-            if process.over && self.leader == Some(member) {
+            if process.stopping && self.leader == Some(member) {
                 // A leader steps down before a clean shutdown.
                 (self.leader, self.elects_at) = (None, Some(moment.now));
             }
@@ -114,13 +114,13 @@ impl Nats {
         self.disks.values().filter(|head| self.log.contains(**head, entry)).count() >= self.majority()
     }
 
-    fn begin(&mut self, moment: &mut Moment<'_>, member: MemberId, at: usize) {
+    fn start(&mut self, moment: &mut Moment<'_>, member: MemberId, at: usize) {
         let host = &mut moment.hosts[at];
         let config = file(host, member, "/muster/nats.conf");
         let routes = config.matches("nats://route:").count().max(1);
         host.volumes.entry(member).or_default().data = true;
         self.disks.entry(member).or_default();
-        let process = Process { host: at, cuts: host.cuts, routes, current_at: None, over: false };
+        let process = Process { host: at, cuts: host.cuts, routes, current_at: None, stopping: false };
         self.processes.insert(member, process);
     }
 
@@ -215,21 +215,20 @@ impl Nats {
     /// Requests a clean shutdown.
     pub fn stop(&mut self, member: MemberId) {
         if let Some(process) = self.processes.get_mut(&member) {
-            process.over = true;
+            process.stopping = true;
         }
     }
 
     /// Checks that the shutdowns of this tick leave a majority of current servers, if there was one before.
-    fn judge_stops(&self, moment: &Moment<'_>) -> Result<(), String> {
+    fn check_stops(&self, moment: &Moment<'_>) -> Result<(), String> {
         let current = self.processes.keys().filter(|id| self.is_current(**id, moment.now));
-        let (over, left): (Vec<MemberId>, Vec<MemberId>) =
-            current.copied().partition(|id| self.processes[id].over);
+        let (stopping, left): (Vec<MemberId>, Vec<MemberId>) =
+            current.copied().partition(|id| self.processes[id].stopping);
         let need = self.majority();
-        match over.first() {
-            Some(member) if need > 1 && over.len() + left.len() >= need && left.len() < need => Err(format!(
-                "server {member} of NATS was stopped: {} are current, {need} must be",
-                left.len()
-            )),
+        match stopping.first() {
+            Some(member) if need > 1 && stopping.len() + left.len() >= need && left.len() < need => Err(
+                format!("server {member} of NATS was stopped: {} are current, {need} must be", left.len()),
+            ),
             _ => Ok(()),
         }
     }

@@ -9,7 +9,7 @@ use super::keys::{Copy, Keys};
 use super::mode::Mode;
 use super::{Database, Delays, is_postgres};
 use crate::engines::etcd::is_etcd;
-use crate::engines::{Said, no, serves, yes};
+use crate::engines::{EngineResponse, no, serves, yes};
 use crate::host::{Container, FakeHost};
 use crate::plant::Plant;
 
@@ -29,13 +29,13 @@ impl Database {
     /// A clean shutdown: a primary sends its remaining WAL, and releases the leader key.
     pub fn stop(&mut self, member: MemberId) {
         if self.processes.get(&member).is_some_and(|process| process.acting) {
-            self.part_with_all();
+            self.send_final_wal();
         }
         self.release(member, true);
     }
 
-    fn part_with_all(&mut self) {
-        self.parting = (self.mode == Mode::Asynchronous).then_some(self.acknowledged);
+    fn send_final_wal(&mut self) {
+        self.final_wal = (self.mode == Mode::Asynchronous).then_some(self.acknowledged);
     }
 
     /// Switches over, if the candidate is eligible and streaming.
@@ -48,12 +48,12 @@ impl Database {
     ) -> Result<(), String> {
         let named = made_synchronous || self.mode == Mode::Asynchronous || self.keys.standby == Some(to);
         let good = named && self.processes.get(&to).is_some_and(|p| p.streaming);
-        if self.keys.holder != Some(from) || !good || self.locks.full {
+        if self.keys.holder != Some(from) || !good || self.etcd_cluster.full {
             return Err("the candidate does not stream".to_owned());
         }
         self.promote(to, now);
         if self.plant != Some(Plant::SwitchesEarly) {
-            self.part_with_all();
+            self.send_final_wal();
         }
         for process in self.processes.values_mut() {
             (process.acting, process.cycle) = (false, None);
@@ -66,7 +66,7 @@ impl Database {
     pub fn ready(&self, hosts: &[FakeHost], host: &FakeHost, member: MemberId, now: u64) -> bool {
         let Some(container) = host.containers.get(&member).filter(|c| serves(c, now)) else { return false };
         if is_etcd(container) {
-            return self.locks.votes(container) && self.locks.quorum(hosts, host, now);
+            return self.etcd_cluster.votes(container) && self.etcd_cluster.quorum(hosts, host, now);
         }
         self.processes
             .get(&member)
@@ -91,7 +91,7 @@ impl Database {
         };
         let ready = self.ready(hosts, host, member, now);
         let mut bodies: Vec<(&str, bool, Value)> = if is_etcd(container) {
-            self.locks.probes(hosts, host, container, now)
+            self.etcd_cluster.probes(hosts, host, container, now)
         } else {
             self.patroni(hosts, container, ready, host.volumes.get(&member).is_some_and(|v| v.data))
         };
@@ -171,9 +171,9 @@ impl Database {
 
     /// Whether the cluster has a primary and a standby without this member.
     #[must_use]
-    pub fn spares(&self, member: MemberId) -> bool {
+    pub fn is_redundant(&self, member: MemberId) -> bool {
         self.keys.initialised.is_some()
-            && self.whole()
+            && self.has_standby()
             && self.keys.holder != Some(member)
             && self.keys.sync_leader != Some(member)
             && self.keys.standby != Some(member)
@@ -181,7 +181,7 @@ impl Database {
 
     /// Whether a primary has a standby, which must be synchronous unless the mode is not. True before initialization.
     #[must_use]
-    pub fn whole(&self) -> bool {
+    pub fn has_standby(&self) -> bool {
         let copied = match self.mode {
             Mode::Asynchronous => self.processes.values().any(|process| process.streaming),
             _ => self.keys.standby.is_some(),
@@ -197,10 +197,10 @@ impl Database {
         member: MemberId,
         argv: &[String],
         now: u64,
-    ) -> Said {
+    ) -> EngineResponse {
         let plan: Value = argv.last().and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
         let Some(request) = plan["request"].as_str() else {
-            return self.locks.run(hosts, at, member, argv, now);
+            return self.etcd_cluster.run(hosts, at, member, argv, now);
         };
         let body: Value = serde_json::from_str(request).map_err(|error| error.to_string())?;
         let (from, to) = named(&body, "leader").zip(named(&body, "candidate")).ok_or("no candidate")?;
@@ -220,7 +220,7 @@ impl Database {
         now: u64,
     ) -> TaskOutcome {
         if ask.path.starts_with("/v3/") {
-            return match self.locks.call(hosts, at, member, ask, now) {
+            return match self.etcd_cluster.call(hosts, at, member, ask, now) {
                 Ok(answer) => TaskOutcome::Done { answer },
                 Err(why) => TaskOutcome::Failed { why },
             };
@@ -251,18 +251,18 @@ impl Database {
         let host = &hosts[at];
         let runs = host.containers.get(&to).is_some_and(|container| serves(container, now));
         let volume = host.volumes.get(&to).filter(|volume| volume.data && runs).ok_or("it is not there")?;
-        if self.keys.holder.is_some() || !self.locks.takes_writes(hosts, host, now) {
+        if self.keys.holder.is_some() || !self.etcd_cluster.takes_writes(hosts, host, now) {
             return Err("somebody leads, or the lock cannot be had".to_owned());
         }
-        if let Err(broken) = self.lead(to, volume.position, now) {
-            self.broken = Some(broken);
+        if let Err(violation) = self.lead(to, volume.position, now) {
+            self.violation = Some(violation);
         }
         Ok(())
     }
 
     /// Runs `begin-anew` on a stopped etcd member's volume. The keys revert to when that member was last up to date.
-    pub fn begin_anew(&mut self, hosts: &[FakeHost], at: usize, member: MemberId) -> Said {
-        if let Err(why) = self.locks.begin_anew(hosts, at, member) {
+    pub fn force_new_cluster(&mut self, hosts: &[FakeHost], at: usize, member: MemberId) -> EngineResponse {
+        if let Err(why) = self.etcd_cluster.force_new_cluster(hosts, at, member) {
             return no(why);
         }
         let Copy { keys, timeline, acknowledged } = self.copies.get(&member).copied().unwrap_or_default();
@@ -275,12 +275,12 @@ impl Database {
             Some(Plant::ForgetsKeys) => Keys { initialised: keys.initialised, ..Keys::default() },
             _ => keys,
         };
-        self.anew = true;
+        self.etcd_was_reset = true;
         yes("the only member now")
     }
 
     /// Accepts the loss of the rows that only removed hosts have.
-    pub fn without(&mut self, hosts: &[FakeHost]) {
+    pub fn accept_loss(&mut self, hosts: &[FakeHost]) {
         let left = hosts.iter().filter(|host| !host.removed).flat_map(|host| {
             let here = host.containers.iter().filter(|(_, container)| is_postgres(container));
             here.filter_map(|(id, _)| host.volumes.get(id)).map(|volume| volume.position)

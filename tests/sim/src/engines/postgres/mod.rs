@@ -15,7 +15,7 @@ pub use self::cycle::{Delays, Point};
 use self::keys::{Copies, Copy, Keys};
 use self::mode::Mode;
 use self::release::Release;
-use super::etcd::{Locks, is_etcd};
+use super::etcd::{EtcdCluster, is_etcd};
 use super::{POSTGRES, file, links, serves};
 use crate::host::{Container, FakeHost};
 use crate::plant::Plant;
@@ -66,12 +66,12 @@ struct Process {
 pub struct Database {
     plant: Option<Plant>,
     mode: Mode,
-    pub(super) locks: Locks,
+    pub(super) etcd_cluster: EtcdCluster,
     keys: Keys,
     copies: Copies,
     expires: u64,
     /// etcd was forced into a new cluster. The lock gets a full `TTL` once there is a quorum again.
-    anew: bool,
+    etcd_was_reset: bool,
     /// etcd's revision, and those of the primaries' member keys.
     revision: u64,
     member_revisions: BTreeMap<MemberId, u64>,
@@ -85,14 +85,14 @@ pub struct Database {
     /// Whether the primary's commits return.
     commits: bool,
     /// When the primary last published its position in etcd, and that position.
-    told: (u64, u64),
+    published: (u64, u64),
     /// The members that have caught up at least once.
     streamed: BTreeSet<MemberId>,
     /// The position up to which an asynchronous primary sends WAL before it stops cleanly.
-    parting: Option<u64>,
+    final_wal: Option<u64>,
     processes: BTreeMap<MemberId, Process>,
     /// A broken invariant, which the tick returns.
-    broken: Option<String>,
+    violation: Option<String>,
 }
 
 fn is_postgres(container: &Container) -> bool {
@@ -119,9 +119,9 @@ impl Database {
     /// Advances the model by one tick, and returns any broken invariant.
     pub fn tick(&mut self, hosts: &mut [FakeHost], now: u64) -> Result<(), String> {
         self.start_etcd(hosts, now)?;
-        let quorum: Vec<bool> = hosts.iter().map(|host| self.locks.quorum(hosts, host, now)).collect();
-        self.locks.tick(hosts, &quorum, now)?;
-        let writes: Vec<bool> = quorum.iter().map(|quorum| *quorum && !self.locks.full).collect();
+        let quorum: Vec<bool> = hosts.iter().map(|host| self.etcd_cluster.quorum(hosts, host, now)).collect();
+        self.etcd_cluster.tick(hosts, &quorum, now)?;
+        let writes: Vec<bool> = quorum.iter().map(|quorum| *quorum && !self.etcd_cluster.full).collect();
         let running: Vec<(MemberId, usize)> = hosts
             .iter()
             .enumerate()
@@ -135,8 +135,8 @@ impl Database {
             self.mode = Mode::of(file(&hosts[*at], *id, "/muster/converge.json"));
         }
         self.part(hosts, &running);
-        if self.anew && quorum.contains(&true) {
-            (self.anew, self.expires) = (false, now + TTL);
+        if self.etcd_was_reset && quorum.contains(&true) {
+            (self.etcd_was_reset, self.expires) = (false, now + TTL);
         }
         if self.keys.holder.is_some() && now >= self.expires {
             self.keys.holder = None;
@@ -147,11 +147,11 @@ impl Database {
         // Renewing the lock needs no write to etcd, but taking it and naming a standby do.
         self.elect(hosts, &running, &writes, now)?;
         self.replicate(hosts, &running, &writes, now);
-        for id in self.locks.in_step(hosts, &quorum, now) {
+        for id in self.etcd_cluster.up_to_date(hosts, &quorum, now) {
             let copy = Copy { keys: self.keys, timeline: self.timeline, acknowledged: self.acknowledged };
             self.copies.insert(id, copy);
         }
-        self.broken.take().map_or(Ok(()), Err)
+        self.violation.take().map_or(Ok(()), Err)
     }
 
     fn start_etcd(&mut self, hosts: &mut [FakeHost], now: u64) -> Result<(), String> {
@@ -164,14 +164,14 @@ impl Database {
                 .collect();
             for id in starting {
                 let volume = host.volumes.entry(id).or_default();
-                if !volume.data && host.ruined.contains(&id) {
+                if !volume.data && host.destroyed.contains(&id) {
                     return Err(format!(
                         "etcd member {id} was initialised a second time after its data was lost"
                     ));
                 }
                 if !volume.data {
                     let container = &host.containers[&id];
-                    volume.data = self.locks.start(container)?;
+                    volume.data = self.etcd_cluster.start(container)?;
                 }
             }
         }
@@ -193,7 +193,7 @@ impl Database {
         let volume = host.volumes.entry(member).or_default();
         let process = self.processes.entry(member).or_default();
         if !volume.data {
-            if host.ruined.contains(&member) {
+            if host.destroyed.contains(&member) {
                 return Err(format!("member {member} was started although its data was lost"));
             }
             if self.keys.initialised.is_none() && quorum && !joins(&host.containers[&member]) {
@@ -298,7 +298,7 @@ impl Database {
             let volume = hosts[*at].volumes.get(id).filter(|volume| volume.data);
             let late = |position: u64| {
                 let lag = match self.mode {
-                    Mode::Asynchronous => self.told.1.saturating_sub(position),
+                    Mode::Asynchronous => self.published.1.saturating_sub(position),
                     _ if self.promoted == Some(*id) => 0,
                     _ => UNSENT,
                 };
@@ -335,7 +335,7 @@ impl Database {
                 return Err(format!("member {member} leads and never had every row"));
             }
             may_lead(member, position + LAG_MAX + LATEST, self.acknowledged)?;
-            (self.acknowledged, self.told) = (self.acknowledged.min(position), (now, position));
+            (self.acknowledged, self.published) = (self.acknowledged.min(position), (now, position));
         }
         may_lead(member, position, self.acknowledged)?;
         self.promote(member, now);
@@ -352,7 +352,7 @@ impl Database {
 
     /// Delivers the last WAL of a cleanly stopped primary to its streaming replicas.
     fn part(&mut self, hosts: &mut [FakeHost], running: &[(MemberId, usize)]) {
-        let Some(last) = self.parting.take() else { return };
+        let Some(last) = self.final_wal.take() else { return };
         for (id, at) in running {
             let streams = self.processes.get(id).is_some_and(|process| process.streaming);
             if let Some(volume) = hosts[*at].volumes.get_mut(id).filter(|_| streams) {
@@ -372,8 +372,8 @@ impl Database {
         let Some(volume) = hosts[at].volumes.get_mut(&leader) else { return };
         volume.position += 1;
         (self.acknowledged, self.commits) = (volume.position, true);
-        if quorum && now - self.told.0 >= LOOP {
-            self.told = (now, volume.position);
+        if quorum && now - self.published.0 >= LOOP {
+            self.published = (now, volume.position);
         }
     }
 
@@ -402,7 +402,8 @@ impl Database {
                 (true, Mode::Asynchronous) => self.write_alone(hosts, (*member, *at), quorum[*at], now),
                 (true, _) => self.write(hosts, running, (*member, *at), &streaming),
                 (false, _) if self.can_commit(*member, &streaming) => {
-                    self.broken = Some(format!("member {member} acknowledges writes after it was replaced"));
+                    self.violation =
+                        Some(format!("member {member} acknowledges writes after it was replaced"));
                 }
                 (false, _) => {}
             }
@@ -451,7 +452,7 @@ impl Database {
             let copies =
                 hosts.iter().flat_map(|host| host.volumes.values()).filter(|v| v.position >= position);
             if self.mode == Mode::Strict && copies.count() < 2 {
-                self.broken = Some(format!("row {position} is acknowledged and on one disk only"));
+                self.violation = Some(format!("row {position} is acknowledged and on one disk only"));
             }
         }
     }
@@ -466,5 +467,5 @@ fn may_lead(member: MemberId, position: u64, acknowledged: u64) -> Result<(), St
 }
 
 fn joins(container: &Container) -> bool {
-    container.made_of.rendered.files.iter().any(|file| file.content.contains("method: never"))
+    container.created_from.rendered.files.iter().any(|file| file.content.contains("method: never"))
 }

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::keys::Keys;
 use super::mode::Mode;
 use super::{Database, is_newcomer, is_postgres};
-use crate::engines::{Said, no, yes};
+use crate::engines::{EngineResponse, no, yes};
 use crate::host::FakeHost;
 use crate::plant::Plant;
 
@@ -40,8 +40,8 @@ fn sync_value(keys: &Keys, names: &BTreeMap<MemberId, String>) -> Value {
 
 impl Database {
     /// The keys of the cluster in etcd, as an agent on this host reads them.
-    pub fn range(&self, hosts: &[FakeHost], from: &FakeHost, now: u64) -> Said {
-        match self.locks.quorum(hosts, from, now) {
+    pub fn range(&self, hosts: &[FakeHost], from: &FakeHost, now: u64) -> EngineResponse {
+        match self.etcd_cluster.quorum(hosts, from, now) {
             true => yes(self.prefix(hosts).to_string()),
             false => no("no quorum"),
         }
@@ -83,7 +83,7 @@ impl Database {
         id: MemberId,
         now: u64,
     ) -> Option<Value> {
-        let process = self.processes.get(&id).filter(|_| self.locks.quorum(hosts, host, now))?;
+        let process = self.processes.get(&id).filter(|_| self.etcd_cluster.quorum(hosts, host, now))?;
         let is_blind = self.plant == Some(Plant::NoWitness);
         let view = if process.acting && !is_blind { process.cache } else { self.keys };
         let names = names(hosts);
@@ -132,8 +132,8 @@ impl Database {
     fn advance(&mut self, release: &mut Release, hosts: &[FakeHost], now: u64) -> Option<TaskOutcome> {
         let refused = |why: &str| Some(TaskOutcome::Refused { why: why.to_owned() });
         let failed = || Some(TaskOutcome::Failed { why: "etcd did not respond".to_owned() });
-        let has_quorum = self.locks.quorum(hosts, &hosts[release.agent.0], now);
-        if !has_quorum || self.locks.full && release.read.is_some() {
+        let has_quorum = self.etcd_cluster.quorum(hosts, &hosts[release.agent.0], now);
+        if !has_quorum || self.etcd_cluster.full && release.read.is_some() {
             let outcome = if release.read.is_some() { failed() } else { refused("etcd has no quorum") };
             return outcome.filter(|_| now >= release.deadline);
         }
@@ -161,9 +161,9 @@ impl Database {
     }
 
     /// Revokes a lease, which deletes the leader key if that is attached to it.
-    pub fn revoke(&mut self, hosts: &[FakeHost], from: &FakeHost, lease: &str, now: u64) -> Said {
+    pub fn revoke(&mut self, hosts: &[FakeHost], from: &FakeHost, lease: &str, now: u64) -> EngineResponse {
         let lease: u64 = lease.parse().map_err(|_| "not a lease")?;
-        if !self.locks.quorum(hosts, from, now) {
+        if !self.etcd_cluster.quorum(hosts, from, now) {
             return no("no quorum");
         }
         self.keys.holder.take_if(|_| self.keys.lease == lease);

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::node::{HASH_SLOTS, Id, Open, has, slot_of, without};
 use super::{Redis, is_fenced};
-use crate::engines::{Moment, REDIS, Said, links, no, yes};
+use crate::engines::{EngineResponse, Moment, REDIS, links, no, yes};
 use crate::host::FakeHost;
 use crate::plant::Plant;
 
@@ -26,7 +26,14 @@ type Answer = Result<Value, String>;
 
 impl Redis {
     /// Runs a probe's calls. Returns their replies by name, as an error if any call failed.
-    pub fn ask(&self, hosts: &[FakeHost], at: usize, member: MemberId, ask: &RespAsk, now: u64) -> Said {
+    pub fn ask(
+        &self,
+        hosts: &[FakeHost],
+        at: usize,
+        member: MemberId,
+        ask: &RespAsk,
+        now: u64,
+    ) -> EngineResponse {
         let mut all = Map::new();
         let mut good = true;
         for call in &ask.calls {
@@ -42,7 +49,13 @@ impl Redis {
     }
 
     /// The same for commands that change state.
-    pub fn act(&mut self, moment: &mut Moment<'_>, at: usize, member: MemberId, ask: &RespAsk) -> Said {
+    pub fn act(
+        &mut self,
+        moment: &mut Moment<'_>,
+        at: usize,
+        member: MemberId,
+        ask: &RespAsk,
+    ) -> EngineResponse {
         let mut all = Map::new();
         let mut good = true;
         for call in &ask.calls {
@@ -233,7 +246,7 @@ impl Redis {
             ["CLUSTER", "REPLICATE", id] => self.replicate(member, Id::parse(id).ok_or("ERR Unknown node")?),
             ["CLUSTER", "FORGET", id] => self.forget(member, Id::parse(id).ok_or("ERR Unknown node")?, now),
             ["CLUSTER", "FAILOVER"] => self.failover(moment, member),
-            ["CLUSTER", "FAILOVER", "FORCE"] => self.stand(moment, member),
+            ["CLUSTER", "FAILOVER", "FORCE"] => self.force_failover(moment, member),
             ["CLUSTER", "FAILOVER", "TAKEOVER"] => self.take_over(moment, member),
             _ => Err(format!("ERR not simulated: {}", words.join(" "))),
         }
@@ -275,8 +288,8 @@ impl Redis {
                 );
             }
             "NODE" => node.assign(slot, other),
-            "IMPORTING" if !owns => drop(node.open.insert(slot, Open { taken_in: true, with: other })),
-            "MIGRATING" if owns => drop(node.open.insert(slot, Open { taken_in: false, with: other })),
+            "IMPORTING" if !owns => drop(node.open.insert(slot, Open { importing: true, with: other })),
+            "MIGRATING" if owns => drop(node.open.insert(slot, Open { importing: false, with: other })),
             _ => return Err("ERR I'm not the owner of hash slot, or already".to_owned()),
         }
         Ok(json!("OK"))
@@ -344,7 +357,7 @@ impl Redis {
     }
 
     /// `CLUSTER FAILOVER FORCE`: starts an election without waiting for failure detection.
-    fn stand(&mut self, moment: &Moment<'_>, member: MemberId) -> Answer {
+    fn force_failover(&mut self, moment: &Moment<'_>, member: MemberId) -> Answer {
         let Some(master) = self.nodes[&member].own().master else {
             return Err("ERR You should send CLUSTER FAILOVER to a replica".to_owned());
         };
@@ -354,10 +367,10 @@ impl Redis {
         }
         let seen = self.seen(moment);
         if self.votes(&seen, member, master) {
-            self.account(member, master);
+            self.check_loss(member, master);
             self.supersede(moment, member, master);
             self.promote(member, master);
-            self.tell(&seen, member);
+            self.broadcast(&seen, member);
         } else if let Some(process) = self.processes.get_mut(&member) {
             process.quiet_until = moment.now + RETRY * self.timeout;
         }
@@ -381,9 +394,9 @@ impl Redis {
             return Err("ERR You should send CLUSTER FAILOVER to a replica".to_owned());
         };
         let seen = self.seen(moment);
-        self.account(member, master);
+        self.check_loss(member, master);
         self.promote(member, master);
-        self.tell(&seen, member);
+        self.broadcast(&seen, member);
         Ok(json!("OK"))
     }
 }

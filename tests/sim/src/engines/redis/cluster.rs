@@ -17,15 +17,15 @@ const DELAY: u64 = 500;
 const PING: u64 = 2_000;
 
 /// Pairs of members in which the first gets replies from the second.
-pub type Seen = BTreeSet<(MemberId, MemberId)>;
+pub type Connectivity = BTreeSet<(MemberId, MemberId)>;
 
 impl Redis {
     pub(super) fn member_of(&self, id: Id) -> Option<MemberId> {
         self.processes.keys().copied().find(|member| self.nodes[member].id == id)
     }
 
-    pub(super) fn seen(&self, moment: &Moment<'_>) -> Seen {
-        let mut seen = Seen::new();
+    pub(super) fn seen(&self, moment: &Moment<'_>) -> Connectivity {
+        let mut seen = Connectivity::new();
         let alive = || self.processes.iter().filter(|(_, process)| !process.held);
         for (one, process) in alive() {
             for (other, theirs) in alive().filter(|(other, _)| *other != one) {
@@ -41,7 +41,7 @@ impl Redis {
     }
 
     /// Records which nodes are silent, and marks as failed those that a majority of masters suspects.
-    pub(super) fn notice(&mut self, seen: &Seen, now: u64) {
+    pub(super) fn detect_failures(&mut self, seen: &Connectivity, now: u64) {
         let members: Vec<MemberId> = self.processes.keys().copied().collect();
         for member in &members {
             let heard: BTreeSet<Id> =
@@ -58,7 +58,7 @@ impl Redis {
             let suspects: Vec<Id> = self.processes[member].silent.keys().copied().collect();
             let node = &self.nodes[member];
             let masters: Vec<Id> = node.masters().map(|(id, _)| id).collect();
-            let given_up: BTreeSet<Id> = suspects
+            let failed_nodes: BTreeSet<Id> = suspects
                 .into_iter()
                 .filter(|id| self.suspects(*member, *id, now))
                 .filter(|id| {
@@ -71,8 +71,8 @@ impl Redis {
                 })
                 .collect();
             let Some(process) = self.processes.get_mut(member) else { continue };
-            process.failed.retain(|id, _| given_up.contains(id));
-            for id in given_up {
+            process.failed.retain(|id, _| failed_nodes.contains(id));
+            for id in failed_nodes {
                 process.failed.entry(id).or_insert(now);
             }
         }
@@ -84,7 +84,7 @@ impl Redis {
     }
 
     /// Exchanges node tables between connected nodes, which meet the nodes that are new to them.
-    pub(super) fn gossip(&mut self, seen: &Seen, now: u64) {
+    pub(super) fn gossip(&mut self, seen: &Connectivity, now: u64) {
         for (hears, says) in seen {
             let id = self.nodes[says].id;
             if !self.nodes[hears].table.contains_key(&id) {
@@ -133,13 +133,13 @@ impl Redis {
     }
 
     /// Replicates each master's data, with a lag of one tick.
-    pub(super) fn copy(&mut self, seen: &Seen, moment: &Moment<'_>) {
+    pub(super) fn copy(&mut self, seen: &Connectivity, moment: &Moment<'_>) {
         let members: Vec<MemberId> = self.processes.keys().copied().collect();
         for member in members {
             let Some(id) = self.nodes[&member].own().master else {
                 if let Some(process) = self.processes.get_mut(&member) {
                     process.link = None;
-                    process.coming = self.nodes[&member].data;
+                    process.in_transit = self.nodes[&member].data;
                 }
                 continue;
             };
@@ -160,10 +160,10 @@ impl Redis {
                     if until == moment.now || until < moment.now && until + TICK > moment.now {
                         node.data = data;
                     } else if until < moment.now {
-                        node.data = process.coming;
+                        node.data = process.in_transit;
                     }
                     if until <= moment.now {
-                        process.coming = data;
+                        process.in_transit = data;
                     }
                 }
             }
@@ -171,7 +171,7 @@ impl Redis {
     }
 
     /// Holds elections for the replicas of failed masters.
-    pub(super) fn elect(&mut self, seen: &Seen, moment: &Moment<'_>) {
+    pub(super) fn elect(&mut self, seen: &Connectivity, moment: &Moment<'_>) {
         let mut candidates: Vec<(MemberId, Id)> = Vec::new();
         for (member, process) in self.processes.iter().filter(|(_, process)| !process.held) {
             let node = &self.nodes[member];
@@ -189,15 +189,15 @@ impl Redis {
             // Another replica may have won in this tick.
             let owns = self.nodes[&member].table.get(&master).is_some_and(|row| !row.slots.is_empty());
             if owns && self.votes(seen, member, master) {
-                self.account(member, master);
+                self.check_loss(member, master);
                 self.promote(member, master);
-                self.tell(seen, member);
+                self.broadcast(seen, member);
             }
         }
     }
 
     /// Whether a majority of all masters votes for the replica.
-    pub(super) fn votes(&mut self, seen: &Seen, member: MemberId, master: Id) -> bool {
+    pub(super) fn votes(&mut self, seen: &Connectivity, member: MemberId, master: Id) -> bool {
         let node = &self.nodes[&member];
         let epoch = node.epoch + 1;
         let masters: Vec<Id> = node.masters().map(|(id, _)| id).collect();
@@ -232,7 +232,7 @@ impl Redis {
     }
 
     /// Checks the loss in a failover, and accepts it. Only writes since the replica was last in sync may be lost.
-    pub(super) fn account(&mut self, member: MemberId, master: Id) {
+    pub(super) fn check_loss(&mut self, member: MemberId, master: Id) {
         let node = &self.nodes[&member];
         let slots = node.table.get(&master).map(|row| row.slots.clone()).unwrap_or_default();
         for key in (0..KEYS).filter(|key| has(&slots, slot_of(*key))) {
@@ -246,7 +246,7 @@ impl Redis {
             }
             self.acknowledged[key].0 = newest.min(node.data[key]);
         }
-        self.account_once(member, master);
+        self.check_write_once_loss(member, master);
     }
 
     /// Accepts the loss of a migrating hash slot's write-once keys when both of its masters are lost. Their replicas do not
@@ -265,7 +265,7 @@ impl Redis {
     }
 
     /// Checks the loss of write-once keys, which may be at a master that does not own their hash slot.
-    fn account_once(&mut self, member: MemberId, master: Id) {
+    fn check_write_once_loss(&mut self, member: MemberId, master: Id) {
         self.forget_torn(master);
         for key in KEYS..ALL {
             // The keys of another shard whose master was destroyed are at its replicas, until their own election.
@@ -300,7 +300,7 @@ impl Redis {
     }
 
     /// A new master broadcasts its claim before it accepts a write.
-    pub(super) fn tell(&mut self, seen: &Seen, member: MemberId) {
+    pub(super) fn broadcast(&mut self, seen: &Connectivity, member: MemberId) {
         let (id, row) = (self.nodes[&member].id, self.nodes[&member].own().clone());
         for (hears, _) in seen.iter().filter(|(_, says)| *says == member) {
             if let Some(node) = self.nodes.get_mut(hears) {
@@ -310,7 +310,7 @@ impl Redis {
     }
 
     /// Updates each node's `cluster_state`.
-    pub(super) fn judge(&mut self, now: u64) {
+    pub(super) fn update_state(&mut self, now: u64) {
         for (member, process) in &mut self.processes {
             let node = &self.nodes[member];
             let good = |id: &Id| !process.failed.contains_key(id);
@@ -322,11 +322,11 @@ impl Redis {
             let answers = masters.iter().filter(|id| !process.silent.contains_key(id)).count();
             // After losing the majority, a node serves again only when a majority replies.
             let again = process.ok_since.is_some() || answers > masters.len() / 2;
-            let whole = again && covered == HASH_SLOTS && near > masters.len() / 2;
+            let is_complete = again && covered == HASH_SLOTS && near > masters.len() / 2;
             match process.ok_since {
                 _ if process.held => process.ok_since = None,
-                None if self.alone || whole => process.ok_since = Some(now),
-                Some(_) if !self.alone && !whole => process.ok_since = None,
+                None if self.alone || is_complete => process.ok_since = Some(now),
+                Some(_) if !self.alone && !is_complete => process.ok_since = None,
                 _ => {}
             }
         }

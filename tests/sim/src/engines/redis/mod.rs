@@ -69,26 +69,26 @@ impl Redis {
         };
         self.nodes.retain(|id, _| has_data(id));
         self.processes.retain(|id, process| {
-            running.iter().any(|(member, at)| member == id && *at == process.host && !process.over)
+            running.iter().any(|(member, at)| member == id && *at == process.host && !process.stopping)
         });
         for (member, at) in &running {
             if !self.processes.contains_key(member) {
-                self.begin(moment, *member, *at);
+                self.start(moment, *member, *at);
             }
         }
         self.release_held(moment);
         let seen = self.seen(moment);
-        self.notice(&seen, moment.now);
+        self.detect_failures(&seen, moment.now);
         self.gossip(&seen, moment.now);
         self.copy(&seen, moment);
         self.elect(&seen, moment);
-        self.judge(moment.now);
+        self.update_state(moment.now);
         self.write(moment)?;
         self.lost.take().map_or(Ok(()), Err)
     }
 
     /// Starts a process from its data, or as a new node.
-    fn begin(&mut self, moment: &mut Moment<'_>, member: MemberId, at: usize) {
+    fn start(&mut self, moment: &mut Moment<'_>, member: MemberId, at: usize) {
         let Some(address) = address(&moment.hosts[at], member) else { return };
         let config = file(&moment.hosts[at], member, "/muster/redis.conf");
         self.alone = setting(config, "cluster-enabled").is_none();
@@ -115,14 +115,14 @@ impl Redis {
             failed: BTreeMap::new(),
             banned: BTreeMap::new(),
             link: None,
-            coming: node.data,
+            in_transit: node.data,
             // A link that was never up counts as down since time zero, which bars the replica from elections.
             heard: 0,
             since: moment.now,
             quiet_until: 0,
             ok_since: None,
             superseded: None,
-            over: false,
+            stopping: false,
         };
         self.processes.insert(member, process);
     }
@@ -235,20 +235,20 @@ impl Redis {
     /// A clean shutdown, before which connected replicas catch up.
     pub fn stop(&mut self, member: MemberId) {
         let Some(process) = self.processes.get_mut(&member) else { return };
-        process.over = true;
+        process.stopping = true;
         let Some(node) = self.nodes.get(&member) else { return };
         let (id, data) = (node.id, node.data);
         for (other, process) in &mut self.processes {
             let Some(node) = self.nodes.get_mut(other) else { continue };
             if node.own().master == Some(id) && process.link.is_some_and(|until| until <= process.heard) {
                 node.data = data;
-                process.coming = data;
+                process.in_transit = data;
             }
         }
     }
 
     /// Whether the member owns no hash slots, or has a replica in sync.
-    pub fn spares(&self, member: MemberId) -> bool {
+    pub fn is_redundant(&self, member: MemberId) -> bool {
         let Some(node) = self.nodes.get(&member) else { return false };
         let copies = self.processes.iter().any(|(other, process)| {
             *other != member

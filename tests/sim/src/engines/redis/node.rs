@@ -84,13 +84,13 @@ pub struct Row {
 #[derive(Debug, Clone, Copy)]
 pub struct Open {
     /// False if this node is the source.
-    pub taken_in: bool,
+    pub importing: bool,
     pub with: Id,
 }
 
 impl std::fmt::Display for Open {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}-{}", if self.taken_in { '<' } else { '>' }, self.with)
+        write!(f, "{}-{}", if self.importing { '<' } else { '>' }, self.with)
     }
 }
 
@@ -170,31 +170,31 @@ impl Node {
     }
 
     /// Whether no other node claims these hash slots and none is migrating, so that repeated gossip changes nothing.
-    fn is_undisputed(&self, id: Id, said: &Row) -> bool {
-        let disputes = |(other, row): (&Id, &Row)| *other != id && overlap(&row.slots, &said.slots);
+    fn is_undisputed(&self, id: Id, response: &Row) -> bool {
+        let disputes = |(other, row): (&Id, &Row)| *other != id && overlap(&row.slots, &response.slots);
         self.open.is_empty() && !self.table.iter().any(disputes)
     }
 
     /// Merges gossip about another node. The newer claim to a hash slot wins.
-    pub fn learn(&mut self, id: Id, said: &Row) {
+    pub fn learn(&mut self, id: Id, response: &Row) {
         if id == self.id {
             return;
         }
-        self.epoch = self.epoch.max(said.epoch);
+        self.epoch = self.epoch.max(response.epoch);
         let Some(known) = self.table.get(&id) else { return };
-        if said.epoch < known.epoch || known == said && self.is_undisputed(id, said) {
+        if response.epoch < known.epoch || known == response && self.is_undisputed(id, response) {
             return;
         }
         // Only `CLUSTER SETSLOT` changes the owner of a hash slot that is being imported.
         let taken: Ranges =
-            self.open.iter().filter(|(_, o)| o.taken_in).map(|(slot, _)| (*slot, *slot)).collect();
+            self.open.iter().filter(|(_, o)| o.importing).map(|(slot, _)| (*slot, *slot)).collect();
         let mut claims = taken.clone();
         for (other, row) in &self.table {
-            if *other != id && row.epoch >= said.epoch {
+            if *other != id && row.epoch >= response.epoch {
                 claims.extend(row.slots.iter().copied());
             }
         }
-        let mut claimed = without(&said.slots, &claims);
+        let mut claimed = without(&response.slots, &claims);
         let own_before = self.own().slots.clone();
         let mut masters_lost = Vec::new();
         for (other, row) in self.table.iter_mut().filter(|(other, _)| **other != id) {
@@ -205,13 +205,14 @@ impl Node {
             row.slots = left;
         }
         if let Some(row) = self.table.get_mut(&id) {
-            let stays = taken.into_iter().filter(|(slot, _)| said.master.is_none() && has(&row.slots, *slot));
+            let stays =
+                taken.into_iter().filter(|(slot, _)| response.master.is_none() && has(&row.slots, *slot));
             claimed.extend(stays);
             join(&mut claimed);
-            *row = Row { slots: claimed, ..said.clone() };
+            *row = Row { slots: claimed, ..response.clone() };
         }
         // A master that lost all hash slots to a node with no others follows it. Otherwise it drops their keys.
-        let all_of_it = |lost: &Ranges| without(&said.slots, lost).is_empty();
+        let all_of_it = |lost: &Ranges| without(&response.slots, lost).is_empty();
         if masters_lost.contains(&self.id) && all_of_it(&own_before) {
             self.follow(id);
         }
@@ -245,7 +246,7 @@ pub struct Process {
     /// When the synchronization with its master completes. `None` while disconnected.
     pub link: Option<u64>,
     /// The data in transit from its master.
-    pub coming: [u64; ALL],
+    pub in_transit: [u64; ALL],
     /// When it last heard its master.
     pub heard: u64,
     /// When it started.
@@ -257,5 +258,5 @@ pub struct Process {
     /// When its replica won a forced election while it was fenced.
     pub superseded: Option<u64>,
     /// A clean shutdown was requested.
-    pub over: bool,
+    pub stopping: bool,
 }

@@ -5,12 +5,12 @@ use muster_model::ids::MemberId;
 
 use super::Redis;
 use super::node::{ALL, HASH_SLOTS, Id, KEYS, Node, Open, Ranges, count, has, join, slot_of, without};
-use crate::engines::{Moment, Said, no, yes};
+use crate::engines::{EngineResponse, Moment, no, yes};
 use crate::plant::Plant;
 
 impl Redis {
     /// Runs a script in a member's container.
-    pub fn tool(&mut self, moment: &mut Moment<'_>, member: MemberId, argv: &[String]) -> Said {
+    pub fn tool(&mut self, moment: &mut Moment<'_>, member: MemberId, argv: &[String]) -> EngineResponse {
         let script = argv.last().map_or("", String::as_str);
         let empty_too = script.contains("--cluster-use-empty-masters");
         let seen = self.seen(moment);
@@ -50,7 +50,7 @@ impl Redis {
     }
 
     /// Spreads hash slots evenly over masters, away from those of weight 0.
-    fn rebalance(&mut self, moment: &mut Moment<'_>, members: &[MemberId], script: &str) -> Said {
+    fn rebalance(&mut self, moment: &mut Moment<'_>, members: &[MemberId], script: &str) -> EngineResponse {
         let leaving: Vec<Id> =
             script.split_whitespace().filter_map(|word| Id::parse(word.strip_suffix("=0")?)).collect();
         let stays: Vec<MemberId> =
@@ -88,9 +88,9 @@ impl Redis {
         let Some(key) = moment.rng.pick(&keys).copied() else { return };
         let (slot, source, target) = (slot_of(key), self.nodes[&from].id, self.nodes[&to].id);
         let value = std::mem::take(&mut self.node(from).data[key]);
-        self.node(from).open.insert(slot, Open { taken_in: false, with: target });
+        self.node(from).open.insert(slot, Open { importing: false, with: target });
         self.node(to).data[key] = value;
-        self.node(to).open.insert(slot, Open { taken_in: true, with: source });
+        self.node(to).open.insert(slot, Open { importing: true, with: source });
         self.acknowledged[key].1 = moment.now;
     }
 

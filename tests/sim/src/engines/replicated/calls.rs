@@ -10,7 +10,7 @@ use super::Replicated;
 use super::process::{HandOver, Process, Role};
 use super::rows::Content;
 use super::script::BUSY;
-use crate::engines::{Moment, REPLICATED, Said, links, no, yes};
+use crate::engines::{EngineResponse, Moment, REPLICATED, links, no, yes};
 use crate::host::FakeHost;
 
 /// One command's result: a value, or the server's error.
@@ -18,7 +18,14 @@ type Answer = Result<Value, String>;
 
 impl Replicated {
     /// Runs a probe's calls. Returns their replies by name, as an error if any call failed.
-    pub fn ask(&self, hosts: &[FakeHost], at: usize, member: MemberId, ask: &RespAsk, now: u64) -> Said {
+    pub fn ask(
+        &self,
+        hosts: &[FakeHost],
+        at: usize,
+        member: MemberId,
+        ask: &RespAsk,
+        now: u64,
+    ) -> EngineResponse {
         let answers = ask.calls.iter().map(|call| {
             let answer = match self.target(hosts, at, member, call.address, now) {
                 Some(target) if self.processes[&target].busy => Err(BUSY.to_owned()),
@@ -27,11 +34,17 @@ impl Replicated {
             };
             (call.name.clone(), answer)
         });
-        told(answers.collect())
+        to_response(answers.collect())
     }
 
     /// The same for commands that change state.
-    pub fn act(&mut self, moment: &mut Moment<'_>, at: usize, member: MemberId, ask: &RespAsk) -> Said {
+    pub fn act(
+        &mut self,
+        moment: &mut Moment<'_>,
+        at: usize,
+        member: MemberId,
+        ask: &RespAsk,
+    ) -> EngineResponse {
         let mut answers = Vec::new();
         for call in &ask.calls {
             let answer = match self.target(moment.hosts, at, member, call.address, moment.now) {
@@ -41,7 +54,7 @@ impl Replicated {
             };
             answers.push((call.name.clone(), answer));
         }
-        told(answers)
+        to_response(answers)
     }
 
     fn target(
@@ -152,23 +165,23 @@ impl Replicated {
             }
             ["SET", "muster:master", term] => {
                 self.may_write(member, now)?;
-                if let Some(planned) = self.processes.get_mut(&member).and_then(|p| p.made.take()) {
-                    let judged = self.account(moment, member, planned);
-                    self.wrong = self.wrong.take().or_else(|| judged.err());
+                if let Some(planned) = self.processes.get_mut(&member).and_then(|p| p.promotion.take()) {
+                    let checked = self.check_loss(moment, member, planned);
+                    self.violation = self.violation.take().or_else(|| checked.err());
                     self.last = Some(member);
                 }
                 let term = term
                     .split_once(' ')
                     .and_then(|(epoch, leads)| Some((epoch.parse().ok()?, MemberId(leads.parse().ok()?))));
                 let (epoch, leads) = term.ok_or("ERR not a term")?;
-                self.say(member, epoch, leads, now);
+                self.write_term(member, epoch, leads, now);
                 ok()
             }
             // This script is blocked during a handover, and refused by a replica.
             ["EVAL", _, "1", "muster:master", _] => {
                 let failed = self.processes.get(&member).is_some_and(|p| p.leads() && p.hand_over.is_none());
                 if failed {
-                    self.take_back(member, now);
+                    self.reclaim_term(member, now);
                 }
                 ok()
             }
@@ -201,11 +214,11 @@ impl Replicated {
     }
 
     /// Writes the term into a master's data. It names that master, or the target of its handover.
-    fn say(&mut self, member: MemberId, epoch: u64, leads: MemberId, now: u64) {
+    fn write_term(&mut self, member: MemberId, epoch: u64, leads: MemberId, now: u64) {
         let of = *self.terms.entry(epoch).or_insert(leads);
         if of != member {
-            let wrong = format!("term {epoch} of member {of} is written as {leads}'s at {member}");
-            self.wrong.get_or_insert(wrong);
+            let violation = format!("term {epoch} of member {of} is written as {leads}'s at {member}");
+            self.violation.get_or_insert(violation);
         }
         let row = self.rows.write(self.disks[&member].head, now, Content::Term(epoch, leads));
         self.put(member, row);
@@ -218,10 +231,10 @@ impl Replicated {
     }
 
     /// Names this master in the term again, after a failed handover.
-    pub(super) fn take_back(&mut self, member: MemberId, now: u64) {
+    pub(super) fn reclaim_term(&mut self, member: MemberId, now: u64) {
         let term = self.rows.term(self.disks.get(&member).and_then(|disk| disk.head));
         if let Some((epoch, _)) = term {
-            self.say(member, epoch, member, now);
+            self.write_term(member, epoch, member, now);
         }
     }
 
@@ -230,11 +243,11 @@ impl Replicated {
         if !own.leads() {
             return Err("ERR FAILOVER is not valid when server is a replica.".to_owned());
         }
-        let heir = self
+        let successor = self
             .processes
             .iter()
             .find(|(_, p)| Some(p.at) == to && p.role == Role::Follows(own.at) && p.linked(now));
-        let Some(to) = heir.map(|(id, _)| *id) else {
+        let Some(to) = successor.map(|(id, _)| *id) else {
             return Err("ERR FAILOVER target HOST and PORT is not a replica.".to_owned());
         };
         if let Some(process) = self.processes.get_mut(&member) {
@@ -255,7 +268,7 @@ impl Replicated {
     }
 }
 
-fn told(answers: Vec<(String, Answer)>) -> Said {
+fn to_response(answers: Vec<(String, Answer)>) -> EngineResponse {
     let good = answers.iter().all(|(_, answer)| answer.is_ok());
     let value = |answer: Answer| answer.unwrap_or_else(|why| json!({ "error": why }));
     let all: Map<String, Value> = answers.into_iter().map(|(name, answer)| (name, value(answer))).collect();
@@ -276,11 +289,11 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn a_master_whose_heir_died_in_the_middle_obeys_only_after_its_hand_over_was_ended() {
-        let (old, heir) = (MemberId(1), MemberId(2));
+    fn replicaof_is_refused_until_a_stuck_failover_is_aborted() {
+        let (old, successor) = (MemberId(1), MemberId(2));
         let mut process = Process::new(0, Ipv4Addr::new(172, 31, 10, 1), 0, 1);
         process.follow(Ipv4Addr::new(172, 31, 10, 2));
-        process.hand_over = Some(HandOver::Asks { to: heir });
+        process.hand_over = Some(HandOver::Asks { to: successor });
         let mut redis = Replicated::default();
         redis.processes.insert(old, process);
         let mut tell = |words: &str| {

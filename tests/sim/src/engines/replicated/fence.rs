@@ -35,10 +35,10 @@ impl Replicated {
         for &member in &masters {
             let process = &self.processes[&member];
             let (host, fenced) = (process.host, is_fenced(moment.hosts, member));
-            if process.superseded && !fenced && !self.is_spoken_of(host, now) {
+            if process.superseded && !fenced && !self.is_confirmed_off(host, now) {
                 return Err(format!("member {member} is no longer fenced, and still a master"));
             }
-            let has_successor = masters.len() > 1 || process.made.is_none() && self.last != Some(member);
+            let has_successor = masters.len() > 1 || process.promotion.is_none() && self.last != Some(member);
             if fenced && has_successor && !process.superseded {
                 if self.takes_writes(member, now) && has_client(&moment.hosts[host], member) {
                     return Err(format!("member {member} was replaced while it takes its own host's writes"));
@@ -59,7 +59,7 @@ impl Replicated {
     pub(super) fn check_fenced_loss(&self, member: MemberId, lost: &[Row]) -> Result<(), String> {
         let old = self.fenced.filter(|old| *old != member).and_then(|old| self.disks.get(&old));
         let Some((old, oldest)) = old.zip(lost.last()) else { return Ok(()) };
-        let is_confirmed = self.words.values().any(|at| *at >= old.reached);
+        let is_confirmed = self.confirmations.values().any(|at| *at >= old.reached);
         let behind = old.reached.saturating_sub(self.rows.at(*oldest));
         if behind > BEHIND_MAX && !is_confirmed {
             return Err(format!("member {member} was promoted behind a fence although it lacks {behind} ms"));

@@ -30,7 +30,7 @@ const UNSYNCED: u64 = 1_000;
 /// The interval of the heartbeats that the agent writes to a master.
 const BEAT: u64 = 2_000;
 /// How long an operator's confirmation about a host is valid.
-const WORD: u64 = 60_000;
+const CONFIRMATION_TTL: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub struct Replicated {
@@ -46,10 +46,10 @@ pub struct Replicated {
     /// The first master that was written for each term.
     terms: BTreeMap<u64, MemberId>,
     /// When an operator last confirmed that a host is off, or that its data may be lost.
-    words: BTreeMap<usize, u64>,
+    confirmations: BTreeMap<usize, u64>,
     /// The last master, if it has been fenced since it last served other hosts.
     fenced: Option<MemberId>,
-    wrong: Option<String>,
+    violation: Option<String>,
 }
 
 impl Replicated {
@@ -70,7 +70,7 @@ impl Replicated {
         self.end(moment, &running);
         for (member, at) in &running {
             if !self.processes.contains_key(member) {
-                self.begin(moment, *member, *at);
+                self.start(moment, *member, *at);
             }
         }
         self.processes.values_mut().for_each(|process| process.run_scripts(moment.now));
@@ -79,18 +79,18 @@ impl Replicated {
         self.hand_over(moment);
         self.watch_fences(moment)?;
         self.write(moment)?;
-        self.wrong.take().map_or(Ok(()), Err)
+        self.violation.take().map_or(Ok(()), Err)
     }
 
     /// Removes the processes that have ended. A power cut discards their unsynced rows.
     fn end(&mut self, moment: &mut Moment<'_>, running: &[(MemberId, usize)]) {
-        let is_over = |id: &MemberId, process: &Process| {
+        let has_ended = |id: &MemberId, process: &Process| {
             let runs = running.iter().any(|(member, at)| member == id && *at == process.host);
-            !runs || process.over || moment.hosts[process.host].cuts != process.cuts
+            !runs || process.stopping || moment.hosts[process.host].cuts != process.cuts
         };
-        let over: Vec<MemberId> =
-            self.processes.iter().filter(|(id, p)| is_over(id, p)).map(|(id, _)| *id).collect();
-        for member in over {
+        let stopping: Vec<MemberId> =
+            self.processes.iter().filter(|(id, p)| has_ended(id, p)).map(|(id, _)| *id).collect();
+        for member in stopping {
             let Some(process) = self.processes.remove(&member) else { continue };
             let Some(disk) = self.disks.get_mut(&member) else { continue };
             if moment.hosts[process.host].cuts == process.cuts {
@@ -106,13 +106,13 @@ impl Replicated {
         }
     }
 
-    fn begin(&mut self, moment: &mut Moment<'_>, member: MemberId, at: usize) {
+    fn start(&mut self, moment: &mut Moment<'_>, member: MemberId, at: usize) {
         let host = &mut moment.hosts[at];
         let address = host.containers.get(&member).and_then(|c| c.seen.addresses.values().next().copied());
         let Some(address) = address else { return };
         let config = file(host, member, "/muster/redis.conf");
-        let mut made_of = host.containers[&member].made_of.rendered.files.iter();
-        let is_single = !made_of.any(|file| file.content.contains("\nreplicaof "));
+        let mut created_from = host.containers[&member].created_from.rendered.files.iter();
+        let is_single = !created_from.any(|file| file.content.contains("\nreplicaof "));
         let has_scripts = config.contains("\ninclude /muster/parameters.conf");
         let least = config.lines().find_map(|line| line.strip_prefix("min-replicas-to-write "));
         self.min_replicas = least.filter(|_| !is_single).and_then(|count| count.parse().ok()).unwrap_or(0);
@@ -132,7 +132,7 @@ impl Replicated {
         let members: Vec<MemberId> =
             self.processes.iter().filter(|(_, p)| settling(p)).map(|(id, _)| *id).collect();
         for member in members {
-            let seen = self.look_around(moment, member);
+            let seen = self.choose_role(moment, member);
             let Some(process) = self.processes.get_mut(&member) else { continue };
             match std::mem::replace(&mut process.resolved, seen) {
                 Some(Role::Master) => {
@@ -145,7 +145,7 @@ impl Replicated {
         }
     }
 
-    fn look_around(&self, moment: &Moment<'_>, member: MemberId) -> Option<Role> {
+    fn choose_role(&self, moment: &Moment<'_>, member: MemberId) -> Option<Role> {
         let (epoch, leads) = self.rows.term(self.disks.get(&member)?.head)?;
         let own = self.processes.get(&member)?;
         let peers = file(&moment.hosts[own.host], member, "/muster/peers");
@@ -156,11 +156,11 @@ impl Replicated {
                 silent = true;
                 continue;
             };
-            let said = self.rows.term(self.disks[&peer].head).map_or(0, |(epoch, _)| epoch);
-            other |= said > epoch;
+            let response = self.rows.term(self.disks[&peer].head).map_or(0, |(epoch, _)| epoch);
+            other |= response > epoch;
             silent |= process.hand_over.is_some();
             match process.role {
-                Role::Master if said < epoch => other = true,
+                Role::Master if response < epoch => other = true,
                 Role::Master => lead = Some(address),
                 Role::Follows(whom) => other |= whom != Ipv4Addr::LOCALHOST && whom != own.at,
             }
@@ -192,7 +192,7 @@ impl Replicated {
             });
             let Some(process) = self.processes.get_mut(&member) else { continue };
             let Some((head, offset, stream, _, continues)) = source.filter(|source| source.3) else {
-                (process.link, process.coming) = (None, None);
+                (process.link, process.in_transit) = (None, None);
                 continue;
             };
             let until = *process.link.get_or_insert(if continues { now } else { now + COPY });
@@ -200,12 +200,12 @@ impl Replicated {
                 continue;
             }
             let disk = self.disks.entry(member).or_default();
-            let first = process.coming.is_none();
+            let first = process.in_transit.is_none();
             // A partial resynchronization delivers nothing in its first tick.
             let came =
-                process.coming.replace((head, offset)).or_else(|| (!continues).then_some((head, offset)));
+                process.in_transit.replace((head, offset)).or_else(|| (!continues).then_some((head, offset)));
             if let Some((row, offset)) = came {
-                (disk.head, process.offset, disk.taken) = (row, offset, now);
+                (disk.head, process.offset, disk.in_sync_at) = (row, offset, now);
             }
             if first {
                 (process.stream, process.earlier) = (stream, None);
@@ -239,27 +239,27 @@ impl Replicated {
                         process.hand_over = Some(HandOver::Asks { to });
                     } else if until <= now {
                         process.hand_over = None;
-                        self.take_back(member, now);
+                        self.reclaim_term(member, now);
                     }
                 }
                 Some(HandOver::Asks { to }) => {
-                    let Some(heir) =
+                    let Some(successor) =
                         self.processes.get(&to).filter(|p| moment.links(host, p.host, REPLICATED))
                     else {
                         continue;
                     };
                     // Only a replica of the same stream takes over. Otherwise the old master resumes.
-                    let takes = heir.stream == stream && heir.role == Role::Follows(own);
+                    let takes = successor.stream == stream && successor.role == Role::Follows(own);
                     self.streams += 1;
                     let next = self.streams;
-                    if takes && let Some(heir) = self.processes.get_mut(&to) {
-                        heir.lead(next, true);
+                    if takes && let Some(successor) = self.processes.get_mut(&to) {
+                        successor.lead(next, true);
                     }
                     let Some(process) = self.processes.get_mut(&member) else { continue };
                     process.hand_over = None;
                     if !takes {
                         process.lead(next, true);
-                        self.take_back(member, now);
+                        self.reclaim_term(member, now);
                     }
                 }
             }
@@ -281,7 +281,7 @@ impl Replicated {
         let now = moment.now;
         let masters: Vec<MemberId> =
             self.processes.iter().filter(|(_, p)| p.leads() && !p.superseded).map(|(id, _)| *id).collect();
-        let unknown = |id: &&MemberId| !self.is_spoken_of(self.processes[*id].host, now);
+        let unknown = |id: &&MemberId| !self.is_confirmed_off(self.processes[*id].host, now);
         if masters.iter().filter(unknown).count() > 1 {
             return Err(format!("members {masters:?} are masters at the same time"));
         }
@@ -290,8 +290,8 @@ impl Replicated {
                 continue;
             }
             let head = self.disks[&member].head;
-            if let Some(planned) = self.processes.get_mut(&member).and_then(|p| p.made.take()) {
-                self.account(moment, member, planned)?;
+            if let Some(planned) = self.processes.get_mut(&member).and_then(|p| p.promotion.take()) {
+                self.check_loss(moment, member, planned)?;
             } else if let Some(newest) = self.newest.filter(|newest| !self.rows.contains(head, *newest)) {
                 let (has, of) = (head.map_or(0, |row| self.rows.number(row)), self.rows.number(newest));
                 return Err(format!("member {member} takes writes with {has} rows, {of} were acknowledged"));
@@ -311,13 +311,13 @@ impl Replicated {
         }
     }
 
-    fn is_spoken_of(&self, host: usize, now: u64) -> bool {
-        self.words.get(&host).is_some_and(|at| now - at <= WORD)
+    fn is_confirmed_off(&self, host: usize, now: u64) -> bool {
+        self.confirmations.get(&host).is_some_and(|at| now - at <= CONFIRMATION_TTL)
     }
 
     /// Checks the rows that a new master lacks, and accepts their loss. A handover may lose nothing, and a restart only what
     /// a power cut took. A failover may lose only rows that neither this nor another reachable member had received.
-    fn account(&mut self, moment: &Moment<'_>, member: MemberId, planned: bool) -> Result<(), String> {
+    fn check_loss(&mut self, moment: &Moment<'_>, member: MemberId, planned: bool) -> Result<(), String> {
         let now = moment.now;
         let disk = &self.disks[&member];
         let lost = self.rows.lacking(disk.head, self.newest);
@@ -338,14 +338,14 @@ impl Replicated {
                 }
                 continue;
             }
-            if at + 2 * TICK < disk.taken && !torn(member) && !self.last.is_some_and(torn) {
+            if at + 2 * TICK < disk.in_sync_at && !torn(member) && !self.last.is_some_and(torn) {
                 return Err(format!("member {member} leads without row {number}, which it had received"));
             }
             let better = self.processes.iter().find(|(other, process)| {
                 let readable = moment.hosts[process.host].engine(now)
                     && moment.links(self.processes[&member].host, process.host, REPLICATED)
                     && self.fenced != Some(**other)
-                    && !self.is_spoken_of(process.host, now);
+                    && !self.is_confirmed_off(process.host, now);
                 let has = self.rows.contains(self.disks[*other].head, row);
                 readable && has && (Some(**other) == self.last || !self.looks_alike(member, **other))
             });
@@ -374,19 +374,19 @@ impl Replicated {
     }
 
     /// Records an operator's confirmation that this host is off, or that its data may be lost.
-    pub fn word(&mut self, host: usize, now: u64) {
-        self.words.insert(host, now);
+    pub fn confirm_off(&mut self, host: usize, now: u64) {
+        self.confirmations.insert(host, now);
     }
 
     /// A clean shutdown, before which connected replicas catch up.
     pub fn stop(&mut self, member: MemberId, now: u64) {
         let Some(process) = self.processes.get_mut(&member) else { return };
-        process.over = true;
+        process.stopping = true;
         let (at, offset) = (process.at, process.offset);
         let head = self.disks[&member].head;
         for (other, process) in &mut self.processes {
-            if process.role == Role::Follows(at) && process.linked(now) && process.coming.is_some() {
-                process.coming = Some((head, offset));
+            if process.role == Role::Follows(at) && process.linked(now) && process.in_transit.is_some() {
+                process.in_transit = Some((head, offset));
                 process.offset = offset;
                 if let Some(disk) = self.disks.get_mut(other) {
                     disk.head = head;
@@ -396,9 +396,10 @@ impl Replicated {
     }
 
     /// Whether the member is at either end of a working replication link.
-    pub fn spares(&self, member: MemberId) -> bool {
+    pub fn is_redundant(&self, member: MemberId) -> bool {
         let Some(process) = self.processes.get(&member) else { return false };
-        let follows = |of: &Process, whom: &Process| of.role == Role::Follows(whom.at) && of.coming.is_some();
+        let follows =
+            |of: &Process, whom: &Process| of.role == Role::Follows(whom.at) && of.in_transit.is_some();
         match process.role {
             Role::Master => self.processes.values().any(|other| follows(other, process)),
             Role::Follows(_) => self.processes.values().any(|other| other.leads() && follows(process, other)),

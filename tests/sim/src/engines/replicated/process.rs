@@ -14,7 +14,7 @@ pub struct Disk {
     /// The last row that was synced to disk, and so survives a power cut.
     pub synced: Option<Row>,
     /// When it was last in sync with its master.
-    pub taken: u64,
+    pub in_sync_at: u64,
     /// When other hosts could last reach it as a master.
     pub reached: u64,
     /// The times of its host's power cuts.
@@ -55,18 +55,18 @@ pub struct Process {
     /// When the synchronization with its master completes. `None` while disconnected.
     pub link: Option<u64>,
     /// The row and offset in transit from its master.
-    pub coming: Option<(Option<Row>, u64)>,
+    pub in_transit: Option<(Option<Row>, u64)>,
     /// When it last heard its master.
     pub heard: u64,
     /// `appendfsync always`.
     pub syncs: bool,
     pub hand_over: Option<HandOver>,
     /// Set from its promotion until its first write. True for a handover, which may lose nothing.
-    pub made: Option<bool>,
+    pub promotion: Option<bool>,
     /// Another member became the master while this one was fenced.
     pub superseded: bool,
     /// A clean shutdown was requested.
-    pub over: bool,
+    pub stopping: bool,
     /// Its clients run long scripts, and one is running.
     pub has_scripts: bool,
     pub busy: bool,
@@ -86,13 +86,13 @@ impl Process {
             earlier: None,
             offset: 1,
             link: None,
-            coming: None,
+            in_transit: None,
             heard: 0,
             syncs: false,
             hand_over: None,
-            made: None,
+            promotion: None,
             superseded: false,
-            over: false,
+            stopping: false,
             has_scripts: false,
             busy: false,
         }
@@ -114,13 +114,14 @@ impl Process {
     /// Promotes it, with a new stream that continues the previous one.
     pub fn lead(&mut self, stream: u64, planned: bool) {
         self.earlier = Some((self.stream, self.offset));
-        (self.role, self.stream, self.link, self.coming) = (Role::Master, stream, None, None);
-        (self.settles, self.made, self.hand_over) = (false, Some(planned), None);
+        (self.role, self.stream, self.link, self.in_transit) = (Role::Master, stream, None, None);
+        (self.settles, self.promotion, self.hand_over) = (false, Some(planned), None);
     }
 
     pub fn follow(&mut self, master: Ipv4Addr) {
         if self.role != Role::Follows(master) {
-            (self.role, self.link, self.coming, self.made) = (Role::Follows(master), None, None, None);
+            (self.role, self.link, self.in_transit, self.promotion) =
+                (Role::Follows(master), None, None, None);
         }
         self.superseded = false;
         self.settles &= master == Ipv4Addr::LOCALHOST;

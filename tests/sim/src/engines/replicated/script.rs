@@ -13,7 +13,8 @@ const TIMES: [Range<u64>; 2] = [30_000..50_000, 90_000..110_000];
 impl Process {
     /// Starts or ends its script. One whose writes are held, or that has not written yet, starts none.
     pub fn run_scripts(&mut self, now: u64) {
-        let may_start = self.has_scripts && self.leads() && self.hand_over.is_none() && self.made.is_none();
+        let may_start =
+            self.has_scripts && self.leads() && self.hand_over.is_none() && self.promotion.is_none();
         let starts = may_start && TIMES.iter().any(|time| time.start == now);
         self.busy = starts || self.busy && TIMES.iter().any(|time| time.contains(&now));
     }

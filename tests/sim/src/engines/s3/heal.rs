@@ -4,12 +4,12 @@ use muster_model::ids::MemberId;
 use serde_json::json;
 
 use super::Minio;
-use crate::engines::{Said, no, yes};
+use crate::engines::{EngineResponse, no, yes};
 use crate::host::FakeHost;
 
 impl Minio {
     /// Runs a complete heal through this member, within one tick.
-    pub fn heal_all(&mut self, hosts: &[FakeHost], member: MemberId, now: u64) -> Said {
+    pub fn heal_all(&mut self, hosts: &[FakeHost], member: MemberId, now: u64) -> EngineResponse {
         if !self.processes.get(&member).is_some_and(|process| process.online) {
             return no("connection refused");
         }

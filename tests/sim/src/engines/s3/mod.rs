@@ -15,7 +15,7 @@ use crate::host::FakeHost;
 use crate::plant::Plant;
 
 /// The longest time for which a restarted server refuses writes, in milliseconds.
-const BLIND: u64 = 6_000;
+const WRITE_DELAY_MAX: u64 = 6_000;
 /// The range of the time to heal a new drive.
 const HEALING: (u64, u64) = (2_000, 8_000);
 /// The objects that a stale drive recovers per tick.
@@ -38,8 +38,8 @@ struct Process {
     config: String,
     /// It has found enough peers with the same configuration.
     online: bool,
-    sees_at: u64,
-    over: bool,
+    writable_at: u64,
+    stopping: bool,
 }
 
 /// The number of servers in `http://store-{1...3}:9000/data1`, or 1 for a plain path.
@@ -96,7 +96,7 @@ impl Minio {
         }
         // Stops are checked first, against the state that their guards saw. A drive can be lost between a guard and its
         // stop, and nothing can prevent that.
-        self.judge_stops(moment)?;
+        self.check_stops(moment)?;
         let has_data = |id: &MemberId| {
             moment.hosts.iter().any(|host| host.volumes.get(id).is_some_and(|volume| volume.data))
         };
@@ -104,14 +104,14 @@ impl Minio {
         self.drives.retain(|id, _| has_data(id));
         self.stopped.retain(|id| has_data(id));
         if self.drives.len() < before {
-            self.judge_objects()?;
+            self.check_objects()?;
         }
         self.processes.retain(|id, process| {
-            running.iter().any(|(member, at)| member == id && *at == process.host && !process.over)
+            running.iter().any(|(member, at)| member == id && *at == process.host && !process.stopping)
         });
         for (member, at) in &running {
             if !self.processes.contains_key(member) {
-                self.begin(moment, *member, *at);
+                self.start(moment, *member, *at);
             }
         }
         self.meet(moment);
@@ -121,11 +121,11 @@ impl Minio {
         Ok(())
     }
 
-    fn begin(&mut self, moment: &mut Moment<'_>, member: MemberId, at: usize) {
+    fn start(&mut self, moment: &mut Moment<'_>, member: MemberId, at: usize) {
         let host = &moment.hosts[at];
         let Some(container) = host.containers.get(&member) else { return };
         let Some(address) = container.seen.addresses.values().next().copied() else { return };
-        let rendered = &container.made_of.rendered;
+        let rendered = &container.created_from.rendered;
         self.hosts = rendered.command.last().map_or(1, |drives| servers(drives));
         let slot = container.seen.slot.index;
         let process = Process {
@@ -134,8 +134,8 @@ impl Minio {
             at: address,
             config: format!("{} {:?} {:?}", rendered.image, rendered.command, rendered.env),
             online: false,
-            sees_at: moment.now + moment.rng.between(500, BLIND),
-            over: false,
+            writable_at: moment.now + moment.rng.between(500, WRITE_DELAY_MAX),
+            stopping: false,
         };
         self.slots.insert(member, slot);
         self.configs.insert(member, process.config.clone());
@@ -248,7 +248,8 @@ impl Minio {
     /// Writes one object through the first member that accepts it.
     fn put(&mut self, moment: &Moment<'_>) {
         let members: Vec<MemberId> = self.processes.keys().copied().collect();
-        let through = members.into_iter().find(|member| self.takes(moment.hosts, *member, moment.now));
+        let through =
+            members.into_iter().find(|member| self.accepts_writes(moment.hosts, *member, moment.now));
         let Some(through) = through else { return };
         let object = self.objects;
         self.objects += 1;
@@ -260,11 +261,11 @@ impl Minio {
     }
 
     /// Whether a write through this member succeeds.
-    fn takes(&self, hosts: &[FakeHost], member: MemberId, now: u64) -> bool {
+    fn accepts_writes(&self, hosts: &[FakeHost], member: MemberId, now: u64) -> bool {
         let Some(process) = self.processes.get(&member) else { return false };
         let spared = usize::from(self.plant == Some(Plant::WeakQuorum));
         process.online
-            && process.sees_at <= now
+            && process.writable_at <= now
             && self.reaches(hosts, member, now).len() + spared >= self.write_quorum()
     }
 
@@ -280,7 +281,7 @@ impl Minio {
     }
 
     /// Checks that every acknowledged object is on a read quorum of drives, reachable or not.
-    fn judge_objects(&self) -> Result<(), String> {
+    fn check_objects(&self) -> Result<(), String> {
         let need = self.read_quorum();
         // Usually enough drives are complete, which saves checking each object.
         if self.count_slots(|drive| self.is_full(drive)) >= need {
@@ -298,22 +299,23 @@ impl Minio {
     /// Requests a clean shutdown.
     pub fn stop(&mut self, member: MemberId) {
         if let Some(process) = self.processes.get_mut(&member) {
-            process.over = true;
+            process.stopping = true;
         }
     }
 
     /// Checks that the shutdowns of this tick leave a write quorum, if there was one before.
-    fn judge_stops(&mut self, moment: &Moment<'_>) -> Result<(), String> {
-        let over = self.processes.iter().filter(|(_, process)| process.over);
-        let over: Vec<(MemberId, String)> = over.map(|(id, process)| (*id, process.config.clone())).collect();
-        for (member, config) in over {
+    fn check_stops(&mut self, moment: &Moment<'_>) -> Result<(), String> {
+        let stopping = self.processes.iter().filter(|(_, process)| process.stopping);
+        let stopping: Vec<(MemberId, String)> =
+            stopping.map(|(id, process)| (*id, process.config.clone())).collect();
+        for (member, config) in stopping {
             // An updated server needs peers with its configuration, so the first ones are updated back to back. One of them
             // may have lost its host by now.
             let changed = |id: &MemberId| self.configs.get(id).is_some_and(|other| *other != config);
             let joins = self.processes.values().any(|process| !process.online && process.config != config)
                 || self.stopped.iter().any(changed);
             let drives = |without: bool| {
-                let others = self.processes.iter().filter(|(_, process)| !process.over);
+                let others = self.processes.iter().filter(|(_, process)| !process.stopping);
                 let near = others.map(|(id, _)| self.reaches(moment.hosts, *id, moment.now));
                 let counts = near.map(|near| near.iter().filter(|id| !without || **id != member).count());
                 counts.max().unwrap_or(0)
@@ -332,7 +334,7 @@ impl Minio {
     }
 
     /// Whether every object is on enough other drives.
-    pub fn spares(&self, member: MemberId) -> bool {
+    pub fn is_redundant(&self, member: MemberId) -> bool {
         let others = self.drives.iter().filter(|(id, _)| **id != member);
         self.hosts > 1
             && self.formatted
@@ -340,12 +342,12 @@ impl Minio {
     }
 
     pub fn ready(&self, hosts: &[FakeHost], member: MemberId, now: u64) -> bool {
-        self.takes(hosts, member, now)
+        self.accepts_writes(hosts, member, now)
     }
 
     /// Why the deployment has not converged, if it has not.
     pub fn missing(&self) -> Option<String> {
-        self.judge_objects().err().or_else(|| {
+        self.check_objects().err().or_else(|| {
             let heals = self.drives.values().any(|drive| drive.heals_until.is_some());
             heals.then(|| "s3: a drive heals".to_owned())
         })
@@ -385,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_is_judged_by_the_drives_that_its_guard_saw() {
+    fn a_stop_is_checked_against_the_drives_that_its_guard_saw() {
         assert_eq!(stop_after_a_loss(0), (false, Ok(())));
         let (refused, verdict) = stop_after_a_loss(1);
         assert!(refused, "the loss is known by then");

@@ -15,7 +15,7 @@ use crate::engines::{ETCD, MARIADB, POSTGRES, REDIS, REPLICATED, S3};
 use crate::host::FakeHost;
 use crate::questions::{Question, Topic};
 use crate::rng::Rng;
-use crate::world::{FAIR, Weather, World, name};
+use crate::world::{MessageFaults, RELIABLE, World, name};
 
 /// How long faults continue after the loss.
 const AFTERWARDS: u64 = 120_000;
@@ -52,7 +52,7 @@ fn lose(host: &mut FakeHost) {
 fn spared(world: &World, chance: &mut Rng) -> Option<usize> {
     let members = [MARIADB, REPLICATED, S3].map(name).into_iter().flat_map(|service| {
         let places = world.places(service.as_str()).into_iter();
-        places.map(|(id, at)| (at, world.engines.spares(&service, id))).collect::<Vec<_>>()
+        places.map(|(id, at)| (at, world.engines.is_redundant(&service, id))).collect::<Vec<_>>()
     });
     let members: Vec<(usize, bool)> = members.collect();
     let mut hosts: Vec<usize> = members.iter().map(|(at, _)| *at).collect();
@@ -71,7 +71,7 @@ pub const fn loses_two(seed: u64) -> bool {
 pub fn two_are_lost(world: &mut World, seed: u64, service: &Name) -> Result<(), String> {
     let mut chance = Rng::new(!seed ^ 8);
     let Some(lost) = pair(world, service, &mut chance) else { return Ok(()) };
-    world.engines.write_down();
+    world.engines.flush_received();
     // Sometimes the survivors are partitioned first, and so fall behind.
     if service.as_str() != REDIS && chance.chance(400) {
         let before = chance.between(1_000, 10_000);
@@ -119,7 +119,7 @@ fn pair(world: &World, service: &Name, chance: &mut Rng) -> Option<[usize; 2]> {
 /// Loses two hosts of PostgreSQL. It uses a separate generator, so that other seeds keep their sequence.
 pub fn hosts_are_lost(world: &mut World, seed: u64) -> Result<(), String> {
     let mut chance = Rng::new(!seed ^ 3);
-    let lost = doomed(world, &mut chance);
+    let lost = pick_postgres_hosts(world, &mut chance);
     let on = |(_, at): &(_, usize)| !lost.contains(at);
     let left: Vec<usize> = world.places(ETCD).iter().filter(|place| on(place)).map(|(_, at)| *at).collect();
     // Sometimes the surviving etcd members are partitioned first, and may miss a failover.
@@ -146,23 +146,23 @@ pub fn hosts_are_lost(world: &mut World, seed: u64) -> Result<(), String> {
 
 /// Injects message loss and short faults while the operators recover the platform.
 fn aftermath(world: &mut World, chance: &mut Rng) -> Result<(), String> {
-    world.weather = Weather { lost: 100, doubled: 100, delay: 500 };
+    world.message_faults = MessageFaults { lost: 100, duplicated: 100, delay: 500 };
     let end = world.now + AFTERWARDS;
     while world.now < end {
         world.tick()?;
         if world.now.is_multiple_of(5_000) {
-            crate::operators::advise(world, end);
+            crate::operators::intervene(world, end);
         }
         if world.now.is_multiple_of(1_000) && chance.chance(60) {
-            trouble(world, chance);
+            short_fault(world, chance);
         }
     }
-    world.weather = FAIR;
+    world.message_faults = RELIABLE;
     Ok(())
 }
 
 /// Picks the hosts of the primary and its synchronous standby, or of two etcd members.
-fn doomed(world: &World, chance: &mut Rng) -> Vec<usize> {
+fn pick_postgres_hosts(world: &World, chance: &mut Rng) -> Vec<usize> {
     let protected = world.engines.protected();
     let places = world.places(POSTGRES).into_iter().filter(|(id, _)| protected.contains(id));
     let mut hosts: Vec<usize> = places.map(|(_, at)| at).collect();
@@ -184,7 +184,7 @@ fn restart_leader(world: &mut World) {
 }
 
 /// Injects one short fault.
-fn trouble(world: &mut World, chance: &mut Rng) {
+fn short_fault(world: &mut World, chance: &mut Rng) {
     let now = world.now;
     let at = chance.below(world.hosts.len() as u64) as usize;
     let until = now + chance.between(500, 8_000);
@@ -202,9 +202,9 @@ pub fn confirms_loss(world: &mut World, asked: &Question) -> bool {
     let hosts = asked.hosts(world);
     let all = !hosts.is_empty() && hosts.iter().all(|at| world.hosts[*at].removed);
     if all {
-        world.words += 1;
+        world.confirmations += 1;
         if asked.topic == Topic::PostgresLost {
-            world.engines.off_for_good(&world.hosts);
+            world.engines.accept_postgres_loss(&world.hosts);
         }
     }
     all
@@ -221,17 +221,17 @@ fn answer(world: &mut World) {
         if hosts.is_empty() || !hosts.iter().all(|at| world.hosts[*at].removed) {
             continue;
         }
-        hosts.into_iter().for_each(|at| world.engines.word(at, world.now));
+        hosts.into_iter().for_each(|at| world.engines.confirm_off(at, world.now));
         if asked.topic == Topic::MariadbExcluded {
-            world.engines.begin_without();
+            world.engines.accept_mariadb_loss();
         }
-        world.words += 1;
+        world.confirmations += 1;
         world.enter(CommandKind::SteerOperation { operation, verb: Verb::Continue });
     }
 }
 
 /// The operators' response to lost hosts: release the mass-failure hold, confirm, replace the members, remove the hosts.
-pub fn bury(world: &mut World) {
+pub fn handle_lost_hosts(world: &mut World) {
     let is_gone = |host: &&FakeHost| host.removed && world.state.hosts.contains_key(&host.id);
     let gone: Vec<HostId> = world.hosts.iter().filter(is_gone).map(|host| host.id.clone()).collect();
     if gone.is_empty() {
@@ -265,9 +265,9 @@ mod tests {
     use crate::scenario::platform;
 
     #[test]
-    fn about_one_seed_in_a_hundred_loses_two_hosts_of_each_engine_that_can_go_on() {
+    fn about_one_seed_in_a_hundred_loses_two_hosts_of_each_engine() {
         let losing = (0..1_000).filter(|seed| loses_two(*seed));
-        let services: Vec<Name> = losing.filter_map(|seed| platform(seed).outlives_two_hosts()).collect();
+        let services: Vec<Name> = losing.filter_map(|seed| platform(seed).survives_two_hosts()).collect();
         for service in [MARIADB, REDIS, REPLICATED, S3] {
             let count = services.iter().filter(|other| other.as_str() == service).count();
             assert!((5..=20).contains(&count), "{service}: {count}");

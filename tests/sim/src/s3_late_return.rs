@@ -6,7 +6,7 @@ use muster_model::time::Millis;
 
 use crate::engines::S3;
 use crate::rng::Rng;
-use crate::world::{FAIR, Weather, World};
+use crate::world::{MessageFaults, RELIABLE, World};
 
 /// The deadline for its retirement, which includes a heal before and after the fence.
 const LOST: u64 = 200_000;
@@ -16,11 +16,11 @@ const AFTERWARDS: Millis = Millis(20_000);
 /// Runs this phase. It uses a separate generator, so that other seeds keep their sequence.
 pub fn returns_late(world: &mut World, seed: u64) -> Result<(), String> {
     let mut chance = Rng::new(!seed ^ 2);
-    world.weather = Weather { lost: 100, doubled: 100, delay: 500 };
+    world.message_faults = MessageFaults { lost: 100, duplicated: 100, delay: 500 };
     let servers = world.places(S3);
     let Some((lost, at)) = chance.pick(&servers).copied() else { return Ok(()) };
     // Either the host loses power, or only its agent is unreachable and its server keeps accepting objects.
-    let dark = chance.chance(500);
+    let powered_off = chance.chance(500);
     // It returns shortly after it is fenced, or shortly after it is retired.
     let early = chance.chance(500);
     let end = world.now + LOST;
@@ -31,7 +31,7 @@ pub fn returns_late(world: &mut World, seed: u64) -> Result<(), String> {
     while world.now < end && !is_due(world) {
         let host = &mut world.hosts[at];
         (host.heard_at, host.hears_at) = (world.now + 1_000, world.now + 1_000);
-        if dark && host.on(world.now) {
+        if powered_off && host.on(world.now) {
             host.power_cut(end);
         }
         world.tick()?;
@@ -51,7 +51,7 @@ pub fn returns_late(world: &mut World, seed: u64) -> Result<(), String> {
         world.hosts[third].mesh_at = now + chance.between(5_000, 20_000);
     }
     world.run(AFTERWARDS)?;
-    world.weather = FAIR;
+    world.message_faults = RELIABLE;
     Ok(())
 }
 
