@@ -1,4 +1,4 @@
-//! Committed writes of the control plane, and the gap when its leader dies, beside etcd.
+//! Compares the control plane with etcd: committed writes, and the write gap after the leader is killed.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,21 +12,20 @@ use crate::muster::Muster;
 use crate::side::Side;
 use muster_bench::rounds::{Measure, report};
 
-/// Clients of the two loads.
+/// The numbers of clients in the two loads.
 const FEW: usize = 1;
 const MANY: usize = 64;
 
-/// How much of it.
-pub struct Wish {
-    /// The program `etcd`.
+pub struct Options {
+    /// The `etcd` binary.
     pub etcd: PathBuf,
-    /// Rounds; both sides in each.
+    /// Each round measures both sides.
     pub rounds: usize,
-    /// Length of one load.
+    /// The duration of one load.
     pub span: Duration,
 }
 
-/// What one side showed in one round.
+/// One side's results in one round.
 struct Round {
     few: crate::load::Sample,
     many: crate::load::Sample,
@@ -39,13 +38,13 @@ async fn round<S: Side>(side: &mut S, span: Duration) -> Result<Round> {
     Ok(Round { few, many, gap_ms: gap(side).await? })
 }
 
-/// Runs it; how many bars were missed.
+/// Runs the comparison, and returns the number of missed targets.
 ///
 /// # Errors
-/// A side does not come up, or a write fails.
-pub async fn control(wish: Wish) -> Result<usize> {
+/// A side does not start, or a write fails.
+pub async fn control(options: Options) -> Result<usize> {
     let mut muster = Muster::up().await?;
-    let mut etcd = Etcd::up(wish.etcd).await?;
+    let mut etcd = Etcd::up(options.etcd).await?;
     let mut measures = [
         Measure::new("write, 1 client: p50, ms", 0.8, false),
         Measure::new("write, 1 client: p99, ms", 1.0, false),
@@ -54,14 +53,14 @@ pub async fn control(wish: Wish) -> Result<usize> {
         Measure::new("writes a second, 64 clients", 1.2, true),
         Measure::new("leader killed, next write, ms", 0.75, false),
     ];
-    for number in 0..wish.rounds {
-        // Who comes first changes: the second meets warmer caches and a fuller disk queue.
+    for number in 0..options.rounds {
+        // Alternate the order, because the second side has warmer caches and a fuller disk queue.
         let (ours, theirs) = if number % 2 == 0 {
-            let ours = round(&mut muster, wish.span).await?;
-            (ours, round(&mut etcd, wish.span).await?)
+            let ours = round(&mut muster, options.span).await?;
+            (ours, round(&mut etcd, options.span).await?)
         } else {
-            let theirs = round(&mut etcd, wish.span).await?;
-            (round(&mut muster, wish.span).await?, theirs)
+            let theirs = round(&mut etcd, options.span).await?;
+            (round(&mut muster, options.span).await?, theirs)
         };
         let of = |side: &Round| {
             [
@@ -76,7 +75,7 @@ pub async fn control(wish: Wish) -> Result<usize> {
         for (measure, pair) in measures.iter_mut().zip(of(&ours).into_iter().zip(of(&theirs))) {
             measure.pairs.push(pair);
         }
-        eprintln!("round {} of {}", number + 1, wish.rounds);
+        eprintln!("round {} of {}", number + 1, options.rounds);
     }
     report(&measures, "ETCD")
 }

@@ -1,4 +1,4 @@
-//! Three members of etcd with its defaults, on the same disk; a write puts 256 bytes, without TLS.
+//! Three etcd members with default settings, on the same disk. A write puts 256 bytes, without TLS.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
@@ -21,8 +21,7 @@ const VALUE_BYTES: usize = 256;
 const UP_WITHIN: Duration = Duration::from_secs(20);
 const ANSWER: Duration = Duration::from_secs(2);
 
-// The four messages that are needed, with the fields that are needed: the client crate's build asks for a `protoc`, which
-// every build of this workspace would need then. Source: etcd's `rpc.proto`.
+// The needed subset of etcd's `rpc.proto`. The client crate would make every build of this workspace depend on `protoc`.
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct PutRequest {
@@ -52,7 +51,7 @@ struct StatusReply {
     leader: u64,
 }
 
-/// One call.
+/// Makes a unary gRPC call.
 async fn call<Q, A>(channel: &mut Grpc<Channel>, path: &'static str, request: Q) -> Result<A, Status>
 where
     Q: prost::Message + 'static,
@@ -63,10 +62,9 @@ where
     Ok(channel.unary(request.into_request(), PathAndQuery::from_static(path), codec).await?.into_inner())
 }
 
-/// The members.
 pub struct Etcd {
     program: PathBuf,
-    /// Ports for clients and for peers.
+    /// Each member's client port and peer port.
     ports: Vec<(u16, u16)>,
     running: Vec<Option<Child>>,
     root: TempDir,
@@ -81,10 +79,10 @@ fn url(port: u16) -> String {
 }
 
 impl Etcd {
-    /// Three of them.
+    /// Starts three members, and waits for a leader.
     ///
     /// # Errors
-    /// The program does not start, or nobody leads in time.
+    /// etcd does not start, or elects no leader in time.
     pub async fn up(program: PathBuf) -> Result<Self> {
         let ports = (0..MEMBERS).map(|_| Ok((free_port()?, free_port()?))).collect::<Result<_>>()?;
         let running = (0..MEMBERS).map(|_| None).collect();
@@ -163,7 +161,6 @@ impl Side for Etcd {
     }
 }
 
-/// A client that puts.
 pub struct Putter {
     channel: Grpc<Channel>,
     number: usize,

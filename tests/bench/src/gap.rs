@@ -1,4 +1,4 @@
-//! The leader killed: how long until the next write is acknowledged, for a client at another member.
+//! The time from killing the leader until a client of another member has a write acknowledged.
 
 use std::time::{Duration, Instant};
 
@@ -7,20 +7,20 @@ use tokio::time::{sleep, timeout};
 
 use crate::side::{MEMBERS, Side, Writer as _};
 
-/// A call that takes longer is given up and made again.
+/// The timeout after which a write is retried.
 const CALL: Duration = Duration::from_millis(300);
 const PAUSE: Duration = Duration::from_millis(5);
-/// Longest gap that is waited for.
+/// The deadline for writes to resume.
 const LONGEST: Duration = Duration::from_secs(60);
 /// Writes before the leader is killed.
 const BEFORE: usize = 50;
-/// After the killed one is back: until it follows again.
+/// The time that the restarted member gets to catch up.
 const REST: Duration = Duration::from_secs(3);
 
-/// In milliseconds.
+/// Measures the gap in milliseconds, and restarts the killed member.
 ///
 /// # Errors
-/// Writes fail before the kill, or do not come back.
+/// Writes fail before the kill, or do not resume.
 pub async fn gap<S: Side>(side: &mut S) -> Result<f64> {
     let leader = side.leader().await?;
     let mut writer = side.writer((leader + 1) % MEMBERS).await?;

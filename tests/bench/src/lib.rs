@@ -1,3 +1,3 @@
-//! What comparisons with peers share: rounds, medians, bars.
+//! Rounds, medians and targets, shared by all comparisons with other systems.
 
 pub mod rounds;

@@ -1,4 +1,4 @@
-//! Clients that write one after another for a while.
+//! A closed-loop write load: each client waits for one write before it sends the next.
 
 use std::time::{Duration, Instant};
 
@@ -7,24 +7,23 @@ use tokio::task::JoinSet;
 
 use crate::side::{Side, Writer};
 
-/// Before anything is counted: connections, caches.
+/// Unmeasured time for connections and caches.
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// What a load saw.
 #[derive(Debug, Clone, Copy)]
 pub struct Sample {
-    /// Acknowledged writes a second.
+    /// Acknowledged writes per second.
     pub per_second: f64,
-    /// Median time of a write, in milliseconds.
+    /// The median latency.
     pub p50_ms: f64,
-    /// Time within which 99 of 100 were acknowledged, in milliseconds.
+    /// The 99th percentile of the latency.
     pub p99_ms: f64,
 }
 
-/// So many clients at the leader, each with a connection of its own.
+/// Runs clients against the leader, each with its own connection.
 ///
 /// # Errors
-/// A write fails: then nothing is compared.
+/// A write fails, or too few complete.
 pub async fn load<S: Side>(side: &S, clients: usize, span: Duration) -> Result<Sample> {
     let leader = side.leader().await?;
     let mut tasks = JoinSet::new();

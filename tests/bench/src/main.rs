@@ -1,4 +1,4 @@
-//! Muster beside its peers: the same machine, the same run, taking turns.
+//! Benchmarks of the control plane. In a comparison, both systems take turns on the same machine.
 
 mod control;
 mod etcd;
@@ -15,41 +15,41 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 
-/// Muster beside its peers
+/// Benchmarks of Muster's control plane
 #[derive(Parser)]
 struct Arguments {
     #[command(subcommand)]
-    what: What,
+    what: Benchmark,
 }
 
 #[derive(Subcommand)]
-enum What {
-    /// Committed writes of the control plane and the death of its leader, beside etcd
+enum Benchmark {
+    /// Compare committed writes and leader failover with etcd
     Control {
-        /// The program `etcd`
+        /// The `etcd` binary
         #[arg(long, value_name = "FILE", default_value = "etcd")]
         etcd: PathBuf,
-        /// Rounds; both sides in each
+        /// Number of rounds, each of which measures both sides
         #[arg(long, value_name = "COUNT", default_value_t = 7)]
         rounds: usize,
-        /// Seconds of each load
+        /// Duration of each load
         #[arg(long, value_name = "SECONDS", default_value_t = 5)]
         seconds: u64,
     },
-    /// Memory of coordinators with many hosts; simulated agents with real sessions
+    /// Measure the coordinators' memory with many simulated agents on real sessions
     Scale(Size),
-    /// Render time of the web console, and the cost of ten tabs beside that of one
+    /// Measure the web console's render time, and the cost of ten tabs against one
     Console(Size),
-    /// Length of a decision with many hosts, and how it grows
+    /// Measure how the time of a reconciliation pass grows with the number of hosts
     Decisions(Size),
 }
 
 #[derive(Args)]
 struct Size {
-    /// Hosts
+    /// Number of hosts
     #[arg(long, value_name = "COUNT", default_value_t = 36)]
     hosts: usize,
-    /// Members on each
+    /// Number of members per host
     #[arg(long, value_name = "COUNT", default_value_t = 30)]
     members: usize,
 }
@@ -57,12 +57,12 @@ struct Size {
 #[tokio::main]
 async fn main() -> Result<ExitCode> {
     let missed = match Arguments::parse().what {
-        What::Control { etcd, rounds, seconds } => {
-            control::control(control::Wish { etcd, rounds, span: Duration::from_secs(seconds) }).await?
+        Benchmark::Control { etcd, rounds, seconds } => {
+            control::control(control::Options { etcd, rounds, span: Duration::from_secs(seconds) }).await?
         }
-        What::Scale(size) => scale::scale(size.hosts, size.members).await?,
-        What::Console(size) => scale::console(size.hosts, size.members).await?,
-        What::Decisions(size) => scale::decisions(size.hosts, size.members)?,
+        Benchmark::Scale(size) => scale::scale(size.hosts, size.members).await?,
+        Benchmark::Console(size) => scale::console(size.hosts, size.members).await?,
+        Benchmark::Decisions(size) => scale::decisions(size.hosts, size.members)?,
     };
     println!("{missed} bars missed");
     Ok(if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })

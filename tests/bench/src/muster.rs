@@ -1,4 +1,4 @@
-//! Three coordinators; a write is a host's new scheduling, as `muster host cordon` makes it, over mutual TLS.
+//! Three coordinators. A write cordons or uncordons a host, over mutual TLS.
 
 use anyhow::{Context as _, Result};
 use muster_cluster_tests::agent::Agent;
@@ -11,13 +11,12 @@ use crate::side::{Side, Writer};
 
 const HOST: &str = "bench";
 
-/// The coordinators.
 pub struct Muster {
     cluster: Cluster,
 }
 
 impl Muster {
-    /// Three of them, and a host to write about.
+    /// Starts three coordinators, and joins the host that the writes change.
     ///
     /// # Errors
     /// The host cannot join.

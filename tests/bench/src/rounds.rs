@@ -1,22 +1,22 @@
-//! Rounds in which both sides take turns, and what their medians say.
+//! Paired measurements of Muster and another system, and their comparison with a target.
 
 use anyhow::Result;
 use comfy_table::Table;
 use serde_json::{Value, json};
 
-/// One measured thing, a pair of numbers a round: ours, theirs.
+/// One metric, with a pair of values per round.
 pub struct Measure {
-    /// What, with its unit.
+    /// Its name, with the unit.
     pub what: &'static str,
-    /// Ours by theirs must not be more than this, or, for a rate, not less.
+    /// The target for Muster's value divided by the other's: a maximum, or a minimum for a rate.
     pub bar: f64,
     /// More is better.
     pub rate: bool,
-    /// Ours and theirs, by round.
+    /// Muster's value and the other system's, for each round.
     pub pairs: Vec<(f64, f64)>,
 }
 
-/// The middle one; of an even number the upper.
+/// The median, or the upper of the two middle values. NaN if there are none.
 #[must_use]
 pub fn median(numbers: impl IntoIterator<Item = f64>) -> f64 {
     let mut numbers: Vec<f64> = numbers.into_iter().collect();
@@ -25,19 +25,18 @@ pub fn median(numbers: impl IntoIterator<Item = f64>) -> f64 {
 }
 
 impl Measure {
-    /// Nothing measured yet.
     #[must_use]
     pub const fn new(what: &'static str, bar: f64, rate: bool) -> Self {
         Self { what, bar, rate, pairs: Vec::new() }
     }
 
-    /// Median of the ratios of the rounds: what the machine did in a round, it did to both.
+    /// The median of the rounds' ratios. Pairing cancels noise that affects both sides of a round.
     #[must_use]
     pub fn ratio(&self) -> f64 {
         median(self.pairs.iter().map(|(ours, theirs)| ours / theirs))
     }
 
-    /// Whether the bar is met.
+    /// Whether the target is met.
     #[must_use]
     pub fn holds(&self) -> bool {
         let ratio = self.ratio();
@@ -51,10 +50,10 @@ impl Measure {
     }
 }
 
-/// Prints raw numbers and the table; how many bars were missed.
+/// Prints the raw numbers and a table, and returns the number of missed targets.
 ///
 /// # Errors
-/// None was measured.
+/// A metric has no measurements.
 pub fn report(measures: &[Measure], peer: &str) -> Result<usize> {
     let mut table = Table::new();
     table.load_style(comfy_table::presets::NOTHING);
@@ -83,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bar_is_judged_by_the_median_of_the_ratios() {
+    fn a_target_applies_to_the_median_of_the_ratios() {
         let mut time = Measure::new("time", 0.8, false);
         time.pairs = vec![(1.0, 2.0), (30.0, 40.0), (5.0, 1.0)];
         assert!((time.ratio() - 0.75).abs() < 1e-9 && time.holds());

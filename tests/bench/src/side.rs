@@ -1,4 +1,4 @@
-//! What is compared: a replicated control plane of three members that takes small writes.
+//! The interface of both compared systems: a replicated store of three members that accepts small writes.
 
 use std::future::Future;
 
@@ -7,29 +7,26 @@ use anyhow::Result;
 /// Members of each side.
 pub const MEMBERS: usize = 3;
 
-/// One of the two.
+/// Muster or etcd.
 pub trait Side {
-    /// Its clients.
     type Writer: Writer;
 
-    /// Its name.
     fn name(&self) -> &'static str;
 
     /// A client with a connection of its own to one member.
     fn writer(&self, member: usize) -> impl Future<Output = Result<Self::Writer>>;
 
-    /// The member that leads.
+    /// The leader's index.
     fn leader(&self) -> impl Future<Output = Result<usize>>;
 
-    /// Kills a member as a power cut would.
+    /// Kills a member's process, without a clean shutdown.
     fn kill(&mut self, member: usize) -> impl Future<Output = Result<()>>;
 
     /// Starts a killed member again.
     fn start(&mut self, member: usize) -> Result<()>;
 }
 
-/// A client.
 pub trait Writer: Send + 'static {
-    /// One write that is on the disks of a majority when this returns.
+    /// Makes one write, and returns when a majority has it on disk.
     fn write(&mut self) -> impl Future<Output = Result<()>> + Send;
 }

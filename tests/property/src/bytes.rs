@@ -1,10 +1,9 @@
-//! Ways in which good bytes go bad: flipped bits, cuts, holes, repetitions, parts of another input.
+//! Mutations of valid bytes: bit flips, truncation, insertion, deletion, repetition and splicing.
 
 use proptest::collection::vec;
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::sample::{Index, select};
 
-/// One thing that happened to some bytes.
 #[derive(Debug, Clone)]
 enum Edit {
     Flip {
@@ -31,7 +30,7 @@ enum Edit {
         length: usize,
         to: Index,
     },
-    /// From here on it is the end of another input.
+    /// Replaces the tail with that of another input.
     Splice {
         at: Index,
         other: Vec<u8>,
@@ -83,7 +82,7 @@ impl Edit {
     }
 }
 
-/// One of these inputs with up to six things wrong, sometimes none.
+/// One of these inputs with zero to six mutations.
 ///
 /// # Panics
 /// There are no inputs.
@@ -95,12 +94,12 @@ pub fn damaged(seeds: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// Bytes without any form, up to this many.
+/// Up to `longest` random bytes.
 pub fn noise(longest: usize) -> impl Strategy<Value = Vec<u8>> {
     vec(any::<u8>(), 0..=longest)
 }
 
-/// Both of them.
+/// A mutated input, or random bytes in one of eight cases.
 pub fn any_of(seeds: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![1 => noise(512), 7 => damaged(seeds)]
 }

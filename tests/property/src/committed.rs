@@ -1,11 +1,11 @@
-//! Bytes of formats that have landed: what older programs wrote, for today's to read.
+//! Byte fixtures of stored formats, which earlier versions wrote and this one must read.
 
 use std::path::Path;
 
-/// The committed bytes of one format. `MUSTER_BLESS=1` writes them where they are missing, and never anew.
+/// Reads a fixture. `MUSTER_BLESS=1` creates a missing one, but never overwrites one.
 ///
 /// # Panics
-/// They are missing, or cannot be written.
+/// The fixture is missing, or cannot be written.
 #[must_use]
 pub fn committed(file: &Path, written: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
     read(file, std::env::var_os("MUSTER_BLESS").is_some(), written)
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_noticed_or_written_and_what_has_landed_stays() {
+    fn blessing_creates_a_missing_fixture_and_never_overwrites_one() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("format");
         assert!(std::panic::catch_unwind(|| read(&file, false, || b"1".to_vec())).is_err());

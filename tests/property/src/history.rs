@@ -1,20 +1,20 @@
-//! What clients asked a register and what they were told, in the order of one clock; a library judges it.
+//! Records the calls of concurrent clients to a register, and checks them for linearizability.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use todc_utils::{Action, History as Judged, WGLChecker};
+use todc_utils::{Action, History as CheckedHistory, WGLChecker};
 
 use crate::register::{Call, Operation, Outcome, Register};
 
-/// One call of one client. Its times count from the beginning of the history.
+/// One call of one client. Times count from the start of the history.
 #[derive(Debug, Clone, Copy)]
 struct Entry {
     client: usize,
     invoked: Duration,
-    /// Its place among all beginnings and ends.
+    /// Its position among all invocations and responses.
     order: usize,
     call: Call,
     end: Option<End>,
@@ -30,12 +30,12 @@ struct End {
 #[derive(Debug, Clone, Default)]
 struct Log {
     entries: Vec<Entry>,
-    /// Beginnings and ends so far.
+    /// The number of invocations and responses so far.
     order: usize,
 }
 
 impl Log {
-    /// For each value the end of the first read of it, and where it was written.
+    /// For each value: the position of the first response that read it, and the log index of its write.
     fn first_reads(&self) -> BTreeMap<u64, (usize, Option<u64>)> {
         let mut first = BTreeMap::new();
         for end in self.entries.iter().filter_map(|entry| entry.end) {
@@ -48,21 +48,21 @@ impl Log {
     }
 }
 
-/// What of a history is judged.
+/// The subset of a history that is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Part {
     Whole,
-    /// Without open writes of which nobody read the value.
+    /// Without open writes whose value was never read.
     WithoutUnseen,
-    /// Without these and without refused writes.
+    /// Also without refused writes.
     WithoutRefusals,
 }
 
-/// The number of an operation, to say later how it ended.
+/// Identifies a call, to record its outcome later.
 #[derive(Debug, Clone, Copy)]
 pub struct Ticket(usize);
 
-/// How much time has passed since the beginning.
+/// Returns the time since the start of the history.
 type Watch = Box<dyn Fn() -> Duration + Send + Sync>;
 
 /// The calls of several clients.
@@ -79,7 +79,7 @@ impl Default for History {
 }
 
 impl History {
-    /// With times of another clock; they are only shown, the order counts.
+    /// Uses a custom clock. Times are only displayed; the check uses the order of events.
     pub fn timed(elapsed: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self { elapsed: Box::new(elapsed), log: Mutex::default() }
     }
@@ -88,7 +88,7 @@ impl History {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// To be called before anything is sent.
+    /// Records an invocation. Call it before sending the request.
     pub fn invoke(&self, client: usize, call: Call) -> Ticket {
         let mut log = self.lock();
         log.order += 1;
@@ -97,8 +97,7 @@ impl History {
         Ticket(log.entries.len() - 1)
     }
 
-    /// To be called after the answer has come. A write without this, or with [`Outcome::Open`], stays open; a read
-    /// without it says nothing.
+    /// Records a response. A write without one, or with [`Outcome::Open`], stays open. Such a read is ignored.
     pub fn returned(&self, Ticket(at): Ticket, outcome: Outcome) {
         if outcome == Outcome::Open {
             return;
@@ -109,7 +108,7 @@ impl History {
         log.entries[at].end = Some(End { returned, order, outcome });
     }
 
-    /// Operations of which the end is known, and writes of which it is not.
+    /// The numbers of completed calls and of open writes.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         let log = self.lock();
@@ -118,15 +117,15 @@ impl History {
         (known, log.entries.iter().filter(open).count())
     }
 
-    /// Whether all of it could have happened one after the other, each at one moment between its call and its end.
+    /// Whether each call could have taken effect atomically between its invocation and its response.
     #[must_use]
     pub fn is_linearizable(&self) -> bool {
-        // Each open write doubles the work, and those that nobody saw can as well never have happened: all that one of them
-        // can explain is a refusal.
+        // Each open write doubles the search. One that was never read can only explain a refusal, so those are included only
+        // if the refusals need them.
         self.fits(Part::WithoutUnseen) || self.fits(Part::WithoutRefusals) && self.fits(Part::Whole)
     }
 
-    /// The same for a part of it.
+    /// Whether this subset is linearizable.
     fn fits(&self, part: Part) -> bool {
         let mut actions = Vec::new();
         let log = self.lock();
@@ -136,7 +135,7 @@ impl History {
                 (Some(End { outcome: Outcome::Never, .. }), _) => continue,
                 (Some(End { outcome: Outcome::Refused, .. }), _) if part == Part::WithoutRefusals => continue,
                 (Some(end), _) => (end.order, end.outcome),
-                // Who read it says that it had happened by then, and where.
+                // A read of its value proves that the write had taken effect by then, and at which index.
                 (None, Call::Write { value, .. }) if seen.contains_key(&value) => {
                     let (order, index) = seen[&value];
                     (order, index.map_or(Outcome::Open, Outcome::Index))
@@ -154,10 +153,10 @@ impl History {
             return true;
         }
         let actions = actions.into_iter().map(|(_, process, action)| (process, action)).collect();
-        WGLChecker::<Register>::is_linearizable(Judged::from_actions(actions))
+        WGLChecker::<Register>::is_linearizable(CheckedHistory::from_actions(actions))
     }
 
-    /// One line for each operation: client, milliseconds of its call and its end, what, and how it ended.
+    /// One line per call: the client, the start and end in milliseconds, the request and the outcome.
     #[must_use]
     pub fn lines(&self) -> String {
         let mut out = String::new();
@@ -172,8 +171,8 @@ impl History {
         out
     }
 
-    /// The same history with the last read telling what an earlier one did, that was over before a later value was
-    /// written: it must not be taken for linearizable. Absent = there are no such reads.
+    /// A copy whose last read returns an overwritten value, to prove that the check rejects it. `None` if the history has no
+    /// suitable reads.
     #[must_use]
     pub fn with_stale_read(&self) -> Option<Self> {
         let mut log = self.lock().clone();
@@ -183,7 +182,7 @@ impl History {
         };
         let last = log.entries.iter().rposition(|entry| value(entry).is_some())?;
         let (now, began) = (value(&log.entries[last])?, log.entries[last].order);
-        // Overwritten for certain: another read of another value ended between the two.
+        // A value is certainly overwritten if a different one was read between the two reads.
         let reads: Vec<(usize, usize, u64, Outcome)> = log
             .entries
             .iter()
@@ -213,7 +212,7 @@ mod tests {
         Outcome::Value { value, index: Some(index) }
     }
 
-    /// One operation after the other.
+    /// A history without concurrency.
     fn of(steps: &[(Call, Outcome)]) -> History {
         let history = History::default();
         for (client, (call, outcome)) in steps.iter().enumerate() {
@@ -244,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_happened_is_accepted_and_each_planted_violation_is_caught() {
+    fn a_valid_history_passes_and_each_injected_violation_fails() {
         assert!(of(&good()).is_linearizable());
         let wrong = [
             ("a stale read", with(4, (Call::Read, read(1, 5)))),
@@ -266,14 +265,14 @@ mod tests {
             assert!(!history.is_linearizable(), "{what}:\n{}", history.lines());
         }
         let mut twice = good();
-        // The write of 2 takes effect once more behind the write of 3.
+        // The write of 2 is applied a second time, after the write of 3.
         twice.push((Call::Read, read(2, 12)));
         assert!(!of(&twice).is_linearizable(), "a double apply");
         assert!(!of(&good()).with_stale_read().unwrap().is_linearizable());
     }
 
     #[test]
-    fn what_is_open_may_have_happened_at_any_time_or_never() {
+    fn an_open_write_may_take_effect_at_any_time_or_never() {
         let seen = |values: &[u64]| {
             let mut steps = vec![(write(1), Outcome::Index(5)), (write(2), Outcome::Open)];
             steps.extend(
@@ -286,12 +285,12 @@ mod tests {
         }
         assert!(!seen(&[2, 1]).is_linearizable(), "happened and was lost, or happened twice");
         assert_eq!(seen(&[1]).counts(), (2, 1));
-        // What certainly did not happen is not seen later.
+        // A write that certainly failed must never be read.
         let never = (write(2), Outcome::Never);
         let told = |value| (Call::Read, Outcome::Value { value, index: None });
         assert!(of(&[(write(1), Outcome::Index(5)), never, told(1)]).is_linearizable());
         assert!(!of(&[(write(1), Outcome::Index(5)), never, told(2)]).is_linearizable());
-        // Only it can be why this one is refused.
+        // Only the open write can explain this refusal.
         let refused = (Call::Write { value: 3, at: Some(5) }, Outcome::Refused);
         assert!(of(&[(write(1), Outcome::Index(5)), (write(2), Outcome::Open), refused]).is_linearizable());
         assert!(!of(&[(write(1), Outcome::Index(5)), refused]).is_linearizable());

@@ -1,4 +1,4 @@
-//! Good JSON with values, keys and elements made wrong; it stays JSON, so that what is behind the syntax is reached.
+//! Mutations of JSON values, keys and elements. The result is valid JSON, so it reaches the code behind the parser.
 
 use proptest::collection::vec;
 use proptest::prelude::{Strategy, any, prop_oneof};
@@ -21,14 +21,14 @@ enum Edit {
         at: Index,
         key: String,
     },
-    /// The value of another place.
+    /// Copies a value from elsewhere in the document.
     Move {
         at: Index,
         from: Index,
     },
 }
 
-/// Values at the edges of types.
+/// Boundary values of each type, and random ones.
 fn odd() -> impl Strategy<Value = Value> {
     let numbers = [json!(0), json!(-1), json!(255), json!(65_536), json!(u32::MAX), json!(u64::MAX)];
     let others = [json!(i64::MIN), json!(1e308), json!(-0.5), json!(null), json!(true), json!([]), json!({})];
@@ -56,7 +56,7 @@ fn edit() -> impl Strategy<Value = Edit> {
     ]
 }
 
-/// Every place of a document, as pointers.
+/// Collects the JSON pointers of all values in a document.
 fn places(value: &Value, here: &str, found: &mut Vec<String>) {
     found.push(here.to_owned());
     match value {
@@ -77,7 +77,7 @@ fn pick(value: &Value, at: &Index) -> String {
     found[at.index(found.len())].clone()
 }
 
-/// The container of a place, and its key or number there.
+/// The parent of a pointer's value, and the key or index in it.
 fn around<'a>(value: &'a mut Value, pointer: &str) -> Option<(&'a mut Value, String)> {
     let (around, step) = pointer.rsplit_once('/')?;
     Some((value.pointer_mut(around)?, step.replace("~1", "/").replace("~0", "~")))
@@ -126,7 +126,7 @@ impl Edit {
     }
 }
 
-/// One of these documents with up to four things wrong, sometimes none.
+/// One of these documents with zero to four mutations.
 ///
 /// # Panics
 /// One of them is not JSON, or there is none.

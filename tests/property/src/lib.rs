@@ -1,5 +1,4 @@
-//! What tests of several crates share: parsers under damaged input, committed bytes of formats, and histories of
-//! concurrent clients. Decides nothing about any format.
+//! Test helpers for several crates: mutated input for parsers, byte fixtures of stored formats, and linearizability checks.
 
 pub mod bytes;
 mod committed;

@@ -1,60 +1,55 @@
-//! A register in a replicated log: what it does when nothing is concurrent. Judges nothing by itself.
+//! The sequential specification of a register in a replicated log.
 
 use todc_utils::Specification;
 
-/// What was asked.
+/// A client's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
-    /// The value, and where in the log it was written.
+    /// Reads the value, and the log index of its write.
     Read,
-    /// How far the log is.
+    /// Reads the current log index.
     Look,
-    /// Another value.
     Write {
-        /// The value.
         value: u64,
-        /// Refused if the register was written behind this place; absent = in any case.
+        /// If set, the write is refused when the register was written after this index.
         at: Option<u64>,
     },
 }
 
-/// How it ended.
+/// The result of a call, as its client knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// Read.
+    /// The result of a read.
     Value {
-        /// The value.
         value: u64,
-        /// Where it was written, if that was told.
+        /// The log index of its write, if the response has it.
         index: Option<u64>,
     },
-    /// Written there, or looked at when the log was that far.
+    /// The log index of a write, or the current one.
     Index(u64),
-    /// Certainly not written.
+    /// The write's condition failed.
     Refused,
-    /// It certainly did not happen, whatever it was, and says nothing.
+    /// The call certainly had no effect, and is ignored.
     Never,
-    /// Nobody knows: it may have happened, may happen later, or never.
+    /// Unknown: it may have taken effect, may do so later, or may never.
     Open,
 }
 
 /// A call with its outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Operation {
-    /// What was asked.
     pub call: Call,
-    /// How it ended.
     pub outcome: Outcome,
 }
 
-/// The value, and where it was written; absent = by a write of which nobody knows where.
+/// The register's value, and the log index of its write if that is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Written {
     value: u64,
     index: Option<u64>,
 }
 
-/// The register as a specification; it begins with 0.
+/// A register whose initial value is 0.
 pub struct Register;
 
 impl Specification for Register {
@@ -65,7 +60,7 @@ impl Specification for Register {
         Written::default()
     }
 
-    /// What nobody knows is possible: an open write takes effect here, or else stands behind everything that was seen.
+    /// An unknown index matches any. An open write takes effect here, unless the checker orders it after all other calls.
     fn apply(operation: &Operation, state: &Written) -> (bool, Written) {
         let not_behind = |index: u64| state.index.is_none_or(|here| here <= index);
         match (operation.call, operation.outcome) {

@@ -1,4 +1,4 @@
-//! One parser under test: how often it is run, where its corpus is, and what is printed of a run.
+//! Runs a parser's property tests on random inputs and on its corpus.
 
 use std::cell::Cell;
 use std::fmt::Debug;
@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use proptest::strategy::Strategy;
 use proptest::test_runner::{Config, FileFailurePersistence, TestRunner};
 
-/// Executions of a target when the environment says nothing.
+/// The default number of executions.
 const CASES: u32 = 256;
-/// Longest time for one input, on a machine that does other things too.
+/// The time limit for one input, generous enough for a busy machine.
 const SLOW: Duration = Duration::from_secs(10);
 
 /// A parser under test. Its corpus is the folder `tests/corpus/NAME` of its crate; inputs that failed once are kept as
@@ -22,13 +22,13 @@ pub struct Target {
 }
 
 impl Target {
-    /// Of the crate in this folder, which is its `CARGO_MANIFEST_DIR`.
+    /// `of` is the `CARGO_MANIFEST_DIR` of the crate with the corpus.
     #[must_use]
     pub fn new(name: &'static str, of: &str) -> Self {
         Self { name, corpus: Path::new(of).join("tests/corpus").join(name), weight: 1 }
     }
 
-    /// One execution costs as much as this many others: it is run less often.
+    /// Divides the number of executions by `weight`, for an expensive property.
     #[must_use]
     pub fn heavy(self, weight: u32) -> Self {
         Self { weight: weight.max(1), ..self }
@@ -44,7 +44,7 @@ impl Target {
     /// `target NAME executions N failures N`.
     ///
     /// # Panics
-    /// It does not hold, or one execution takes too long; says for which value, the smallest that was found.
+    /// The property fails, or an execution is too slow. The message has the smallest failing value found.
     pub fn holds<S: Strategy>(&self, values: S, property: impl Fn(S::Value)) {
         let seeds: &'static str = self.corpus.with_extension("seeds").display().to_string().leak();
         let config = Config {
@@ -69,7 +69,7 @@ impl Target {
     /// Runs the property on every file of the corpus.
     ///
     /// # Panics
-    /// There is none, or it does not hold for one.
+    /// The corpus is empty, or the property fails.
     pub fn replay(&self, property: impl Fn(&[u8])) {
         let inputs = self.inputs();
         for (name, input) in &inputs {
@@ -82,7 +82,7 @@ impl Target {
     /// The files of the corpus by name.
     ///
     /// # Panics
-    /// There is none.
+    /// The corpus is empty.
     #[must_use]
     pub fn inputs(&self) -> Vec<(String, Vec<u8>)> {
         let mut found: Vec<(String, Vec<u8>)> = Vec::new();
@@ -95,7 +95,7 @@ impl Target {
         found
     }
 
-    /// The corpus without names, to be damaged.
+    /// The contents of the corpus files, as seeds for mutation.
     #[must_use]
     pub fn seeds(&self) -> Vec<Vec<u8>> {
         self.inputs().into_iter().map(|(_, input)| input).collect()
@@ -106,7 +106,6 @@ impl Target {
     }
 }
 
-/// For properties that look at a value more than once.
 impl Debug for Target {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.name)
@@ -124,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_hold_fails_with_the_smallest_value_and_keeps_its_seed() {
+    fn a_failure_reports_the_smallest_value_and_keeps_its_seed() {
         let folder = tempfile::tempdir().unwrap();
         let seeds = folder.path().join("tests/corpus/t.seeds");
         std::fs::create_dir_all(seeds.parent().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! Damaged text: as bytes that are still text, with words of the format in wrong places, and lines moved about.
+//! Mutations of text: damaged bytes, misplaced keywords, and dropped, repeated or re-indented lines.
 
 use proptest::collection::vec;
 use proptest::prelude::{Strategy, any, prop_oneof};
@@ -48,7 +48,7 @@ impl Edit {
     }
 }
 
-/// One of these texts with words of the format and lines in wrong places, and some bytes damaged.
+/// One of these texts with up to four edits of keywords and lines, and sometimes with damaged bytes.
 ///
 /// # Panics
 /// There are no texts or no words.
@@ -61,7 +61,7 @@ pub fn damaged(seeds: Vec<Vec<u8>>, words: &[&'static str]) -> impl Strategy<Val
     (edited, edits).prop_map(|(text, edits)| edits.iter().fold(text, |text, edit| edit.apply(text)))
 }
 
-/// Text of these words and any characters, without any form.
+/// A random sequence of these keywords and arbitrary characters.
 pub fn noise(words: &[&'static str], longest: usize) -> impl Strategy<Value = String> {
     let part = prop_oneof![
         3 => select(words.to_vec()).prop_map(str::to_owned),

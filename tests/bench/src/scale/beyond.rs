@@ -1,5 +1,5 @@
-//! Hosts and members that are written into a state, past the log. No platform may have 1,000 hosts or 30,000 members, and the log
-//! refuses them; how decisions grow is to be known all the same.
+//! Writes hosts and members directly into a state. The log would reject 1,000 hosts or 30,000 members, but such sizes show
+//! how reconciliation scales.
 
 use std::net::Ipv4Addr;
 
@@ -10,7 +10,7 @@ use muster_core::state::{Host, Member, State};
 use muster_model::ids::{HostId, Name, Slot};
 use muster_model::plan::Attachment;
 
-/// Identity of a host, counted from 1.
+/// The ID of a host, numbered from 1.
 ///
 /// # Errors
 /// Never, for numbers of up to 16 hexadecimal digits.
@@ -18,10 +18,10 @@ pub fn host_id(number: usize) -> Result<HostId> {
     HostId::new(format!("{number:016x}")).context("an id")
 }
 
-/// Copies of the first host, each with its own name and addresses, until there are so many.
+/// Copies the first host, with new names and addresses, until there are `count` hosts.
 ///
 /// # Errors
-/// There is no first one.
+/// The state has no first host.
 pub fn add_hosts(state: &mut State, count: usize) -> Result<()> {
     let first = state.hosts.get(&host_id(1)?).context("a first host")?.clone();
     for number in 2..=count {
@@ -38,7 +38,7 @@ pub fn add_hosts(state: &mut State, count: usize) -> Result<()> {
     Ok(())
 }
 
-/// Fills every slot, host after host in turn.
+/// Fills every slot, taking hosts round-robin.
 ///
 /// # Errors
 /// A network is too small.
@@ -61,7 +61,7 @@ pub fn place_all(state: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// The next one of the host's blocks; it gets another block when they are full.
+/// The next free address in the host's blocks. Allocates another block when they are full.
 fn address(state: &mut State, network: &Name, host: &HostId) -> Result<Ipv4Addr> {
     let subnet = state.spec().and_then(|spec| spec.network(network)).context("a network")?.subnet;
     let taken = state.members_on(host).count();

@@ -1,4 +1,4 @@
-//! A platform of so many hosts and members, as the core sees it, and what its agents would report.
+//! The spec of a platform of a given size, and the reports of its agents.
 
 use std::fmt::Write as _;
 
@@ -6,10 +6,9 @@ use muster_model::observed::{Answer, ContainerState, MemberStatus, ProbeResult};
 use muster_model::plan::{HostPlan, MemberPlan};
 use muster_model::time::Timestamp;
 
-/// Most members of one service.
 const REPLICAS_MAX: usize = 100;
 
-/// A spec with so many members for each host: services with one member on each of up to 100 hosts.
+/// A spec with `members` members per host, in services of one replica per host, up to 100.
 #[must_use]
 pub fn spec(hosts: usize, members: usize) -> String {
     let replicas = hosts.min(REPLICAS_MAX);
@@ -27,7 +26,7 @@ pub fn spec(hosts: usize, members: usize) -> String {
     yaml
 }
 
-/// What an agent reports that has done everything its plan asks for.
+/// The report of an agent that has carried out its whole plan.
 #[must_use]
 pub fn done(plan: &HostPlan) -> Vec<MemberStatus> {
     plan.members.iter().map(status).collect()

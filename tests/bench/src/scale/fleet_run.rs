@@ -1,4 +1,4 @@
-//! Three coordinators as processes, agents of so many hosts with real sessions that report what their plans ask for.
+//! Three coordinator processes, and simulated agents that report success over real sessions.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,12 +13,11 @@ use tokio::time::sleep;
 
 use super::fleet;
 
-/// Longest time from the spec to every member reported.
+/// The deadline from `apply` until every service is healthy.
 const FILLED_MAX: Duration = Duration::from_secs(300);
-/// Without changes, before memory and processor are read.
+/// The idle period over which CPU time is measured.
 const REST: Duration = Duration::from_secs(30);
 
-/// What was measured.
 pub struct Fleet {
     /// From `apply` to a status in which every service is healthy.
     pub filled: Duration,
@@ -28,7 +27,7 @@ pub struct Fleet {
     pub idle_percent: f64,
 }
 
-/// An agent that does what its plans ask for at once.
+/// Runs an agent that reports each plan as carried out at once.
 async fn follow(agent: Agent, at: std::net::SocketAddr) -> Result<()> {
     let session: Session = agent.session(at, "first").await.map_err(|status| anyhow!("{status}"))?;
     let mut done = None;
@@ -58,7 +57,7 @@ pub async fn fill(hosts: usize, members: usize) -> Result<(Cluster, JoinSet<Resu
     }
     let began = Instant::now();
     let operator = cluster.operator(leader);
-    // Refused until every host has told its size.
+    // The spec is refused until every host has reported its capacity.
     while let Err(status) = operator.apply(None, fleet::spec(hosts, members), 0).await {
         ensure!(began.elapsed() < FILLED_MAX, "the spec is refused: {status}");
         sleep(Duration::from_millis(500)).await;

@@ -1,4 +1,4 @@
-//! Memory and decisions with many hosts. The bars are ours; there is no peer in it.
+//! Memory and reconciliation time with many hosts, against absolute targets.
 
 mod beyond;
 mod fleet;
@@ -9,17 +9,17 @@ use anyhow::Result;
 use comfy_table::Table;
 use serde_json::json;
 
-/// Sizes beyond the one asked for, to see how it grows: hosts.
+/// Larger numbers of hosts that are measured in addition to the requested one.
 const GROWTH: [usize; 4] = [100, 250, 500, 1_000];
-/// Most memory of a coordinator, MB.
+/// The target for a coordinator's memory, in MB.
 const MEMORY_MAX: f64 = 40.0;
-/// Longest look at the size asked for, milliseconds.
+/// The target for a reconciliation pass at the requested size, in milliseconds.
 const LOOK_MAX: f64 = 10.0;
 
-/// Real coordinators with so many agents; how many bars were missed.
+/// Measures real coordinators with simulated agents, and returns the number of missed targets.
 ///
 /// # Errors
-/// A platform cannot be filled.
+/// The platform does not converge.
 pub async fn scale(hosts: usize, members: usize) -> Result<usize> {
     let fleet = fleet_run::run(hosts, members).await?;
     println!(
@@ -30,10 +30,10 @@ pub async fn scale(hosts: usize, members: usize) -> Result<usize> {
     Ok(usize::from(fleet.memory_mb.iter().any(|mb| *mb > MEMORY_MAX)))
 }
 
-/// The web console of such a platform, in Chromium; how many targets were missed.
+/// Measures the web console of such a platform in Chromium, and returns the number of missed targets.
 ///
 /// # Errors
-/// A platform cannot be filled.
+/// The platform does not converge.
 pub async fn console(hosts: usize, members: usize) -> Result<usize> {
     let (cluster, _agents, _) = fleet_run::fill(hosts, members).await?;
     let status = tokio::process::Command::new("/usr/bin/python3")
@@ -46,10 +46,10 @@ pub async fn console(hosts: usize, members: usize) -> Result<usize> {
     Ok(status.code().unwrap_or(1).try_into()?)
 }
 
-/// The decisions alone, at this size and at larger ones; how many bars were missed.
+/// Measures reconciliation at this size and at larger ones, and returns the number of missed targets.
 ///
 /// # Errors
-/// A platform cannot be filled.
+/// The platform does not converge.
 pub fn decisions(hosts: usize, members: usize) -> Result<usize> {
     let mut missed = 0;
     let mut table = Table::new();

@@ -1,4 +1,4 @@
-//! The decisions alone: a state of so many hosts is filled without disk or network, then judged again and again.
+//! Times reconciliation on a converged state that is built in memory, without disk or network.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -19,31 +19,30 @@ use super::{beyond, fleet};
 use muster_bench::rounds::median;
 
 const GIB: u64 = 1 << 30;
-/// Looks at the finished state.
+/// The repetitions of each measurement.
 const LOOKS: usize = 5;
-/// Rounds after which a platform that is not finished is given up.
+/// The limit of reconciliation rounds until the platform converges.
 const ROUNDS_MAX: u64 = 4_000;
 
 /// What was measured for one size.
 pub struct Paper {
-    /// Hosts.
     pub hosts: usize,
-    /// Members that run.
+    /// Running members.
     pub members: usize,
-    /// Median of a look of all reconcilers at the finished state, milliseconds.
+    /// The median time of a pass of all reconcilers.
     pub look_ms: f64,
-    /// The reconciler that takes longest, and its part of a look in percent.
+    /// The slowest reconciler, and its share of a pass in percent.
     pub slowest: (&'static str, f64),
-    /// Median of a look at the same state again, as the leader takes four times a second, milliseconds.
+    /// The median time of the leader's periodic pass over an unchanged state.
     pub again_ms: f64,
-    /// Median of what one host's unchanged report costs, milliseconds.
+    /// The median time to process one host's unchanged report.
     pub report_ms: f64,
 }
 
 struct Filling {
     state: State,
     now: u64,
-    /// Plans that were reported on, by host.
+    /// The counter of the last plan that each host has reported on.
     reported: BTreeMap<HostId, u64>,
 }
 
@@ -57,7 +56,7 @@ impl Filling {
         self.agree(&Command::internal(what))
     }
 
-    /// The first host, as an agent brings it in. The others are like it.
+    /// Registers the first host through the log. The others are copies of it.
     fn first_host(&mut self) -> Result<()> {
         let id = beyond::host_id(1)?;
         self.enter(CommandKind::RegisterHost(HostRegistration {
@@ -97,13 +96,13 @@ impl Filling {
         })
     }
 
-    /// All decisions and all reports until nothing is left to do.
+    /// Reconciles and reports until the state stops changing.
     fn settle(&mut self) -> Result<()> {
         for _ in 0..ROUNDS_MAX {
             let before = self.state.index;
             self.now += 100;
             for command in reconcile::run(&self.state, Timestamp(self.now)) {
-                // What another decision of this round made stale is decided again in the next.
+                // A command that an earlier one made stale is rejected, and decided again in the next round.
                 drop(self.agree(&command));
             }
             let hosts: Vec<HostId> = self.state.hosts.keys().cloned().collect();
@@ -125,10 +124,10 @@ impl Filling {
     }
 }
 
-/// Fills a platform of so many hosts with so many members each, and measures.
+/// Builds a platform with `members` members per host, and measures it.
 ///
 /// # Errors
-/// It cannot be filled.
+/// The platform does not converge.
 pub fn paper(hosts: usize, members: usize) -> Result<Paper> {
     let filling = filled(hosts, members)?;
     let (state, now) = (&filling.state, Timestamp(filling.now + 100));
@@ -153,7 +152,7 @@ pub fn paper(hosts: usize, members: usize) -> Result<Paper> {
     })
 }
 
-/// Hosts and members are written into the state; rendering, starting, plans and reports are the real ones.
+/// Writes hosts and members directly into the state. Rendering, starts, plans and reports use the real code.
 fn filled(hosts: usize, members: usize) -> Result<Filling> {
     let mut filling = Filling { state: State::default(), now: 1_000_000, reported: BTreeMap::new() };
     filling.enter(CommandKind::Init { id: "f00d".to_owned(), name: Name::new("shop")? })?;
@@ -170,7 +169,7 @@ fn filled(hosts: usize, members: usize) -> Result<Filling> {
     Ok(filling)
 }
 
-/// Median time of a decision that must find nothing to do, milliseconds.
+/// The median time in milliseconds of a decision, which must return no commands.
 fn timed(decide: impl Fn() -> Vec<Command>) -> Result<f64> {
     let once = |_| {
         let began = Instant::now();
