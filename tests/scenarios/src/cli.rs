@@ -1,4 +1,4 @@
-//! The operator's side: runs the shipped `muster` program and reads its JSON.
+//! Runs the `muster` binary as an operator would, and parses its JSON output.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -75,7 +75,7 @@ impl Cli {
         Ok(command)
     }
 
-    /// Runs to its end, whatever the exit code.
+    /// Runs a command, and returns its output regardless of the exit code.
     ///
     /// # Errors
     /// It cannot be started.
@@ -83,10 +83,10 @@ impl Cli {
         self.command(arguments).output().with_context(|| format!("starting {}", self.program.display()))
     }
 
-    /// Runs to a good end.
+    /// Runs a command that must succeed, and returns its standard output.
     ///
     /// # Errors
-    /// Any exit code but 0, with what it said.
+    /// The exit code is not 0. The error includes the output.
     pub fn run(&self, arguments: &[&str]) -> Result<String> {
         let out = self.output(arguments)?;
         let said = String::from_utf8_lossy(&out.stdout).into_owned();
@@ -98,10 +98,10 @@ impl Cli {
         Ok(said)
     }
 
-    /// Runs with `-o json` and reads the answer.
+    /// Runs a command with `-o json`, and parses its output.
     ///
     /// # Errors
-    /// Any exit code but 0, or an answer of another shape.
+    /// The exit code is not 0, or the output is not a `T`.
     pub fn json<T: DeserializeOwned>(&self, arguments: &[&str]) -> Result<T> {
         let mut all = vec!["-o", "json"];
         all.extend(arguments);

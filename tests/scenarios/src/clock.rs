@@ -1,4 +1,4 @@
-//! Steps with their time, one line each, and waiting with a deadline.
+//! Timed steps, and polling with a deadline.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
 
-/// Milliseconds since 1970, as every log here has them.
+/// Unix time in milliseconds, as in all logs and events.
 #[must_use]
 pub fn now_ms() -> u64 {
     SystemTime::now()
@@ -15,16 +15,16 @@ pub fn now_ms() -> u64 {
         .map_or(0, |span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// A number below `end`, another one in each run. Whoever uses it tells it in the samples.
+/// A random number below `end`. It is not seeded, so callers record it in their samples.
 #[must_use]
 pub fn by_chance(end: usize) -> usize {
     RandomState::new().hash_one(()) as usize % end.max(1)
 }
 
-/// Does one step and prints a line with its time.
+/// Runs one step, and prints its result and duration.
 ///
 /// # Errors
-/// The step's own, after its line.
+/// The step fails.
 pub fn step<T>(what: &str, act: impl FnOnce() -> Result<T>) -> Result<T> {
     print!("  {what:<58} ");
     std::io::stdout().flush().ok();
@@ -35,10 +35,10 @@ pub fn step<T>(what: &str, act: impl FnOnce() -> Result<T>) -> Result<T> {
     result
 }
 
-/// Asks every 200 ms until there is an answer.
+/// Polls every 200 ms until the check succeeds.
 ///
 /// # Errors
-/// None within `deadline`; the last reason is told.
+/// The deadline passes. The error includes the last failure.
 pub fn wait<T>(what: &str, deadline: Duration, mut ask: impl FnMut() -> Result<T>) -> Result<T> {
     let begin = Instant::now();
     loop {

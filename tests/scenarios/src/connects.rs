@@ -1,5 +1,4 @@
-//! Which of many TCP ports answer, from whatever network this process is in. Runs as a process of its own, so that it can
-//! be started inside a container's network.
+//! A TCP port prober and a listener. Each runs as a subprocess, so that it can enter a container's network namespace.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -12,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-/// The hidden subcommand of this program.
+/// The hidden subcommand that probes.
 pub const SUBCOMMAND: &str = "connects";
 const AT_ONCE: usize = 256;
 const ANSWER: Duration = Duration::from_millis(700);
@@ -21,7 +20,7 @@ const SECOND_TRY: Duration = Duration::from_secs(3);
 /// The hidden subcommand that listens.
 pub const LISTEN: &str = "listens";
 
-/// Listens on a port of every address, says so, and goes on until it is killed.
+/// Listens on all addresses, prints `up`, and accepts connections until it is killed.
 ///
 /// # Errors
 /// The port is taken.
@@ -34,26 +33,26 @@ pub fn listen(port: u16) -> Result<()> {
     Ok(())
 }
 
-/// Starts [`listen`] in the network of a process on this machine, and waits until it listens.
+/// Starts [`listen`] in the network namespace of a `/proc` entry, and waits until it listens.
 ///
 /// # Errors
-/// It does not.
+/// The subprocess does not start listening.
 pub fn listener_in_network_of(process: &str, port: u16) -> Result<Child> {
     listener_in(&format!("{process}/ns/net"), port)
 }
 
-/// The same in a network that has a file of its own.
+/// The same for the path of a network namespace.
 ///
 /// # Errors
-/// It does not listen.
+/// The subprocess does not start listening.
 pub fn listener_in(network: &str, port: u16) -> Result<Child> {
     server_in(network, &[LISTEN, &port.to_string()])
 }
 
-/// Starts a hidden subcommand in such a network, and waits until it says that it is up.
+/// Starts a hidden subcommand in a network namespace, and waits until it prints `up`.
 ///
 /// # Errors
-/// It does not.
+/// The subprocess does not start listening.
 pub fn server_in(network: &str, words: &[&str]) -> Result<Child> {
     let mut child = Command::new("nsenter")
         .arg(format!("--net={network}"))
@@ -71,10 +70,10 @@ pub fn server_in(network: &str, words: &[&str]) -> Result<Child> {
     Ok(child)
 }
 
-/// Reads addresses from standard input, one a line, and prints those that answer.
+/// Reads one address per line from standard input, and prints those that accept a connection.
 ///
 /// # Errors
-/// Standard input is no list of addresses.
+/// A line is not an address.
 pub fn run() -> Result<()> {
     let mut text = String::new();
     std::io::stdin().read_to_string(&mut text)?;
@@ -86,7 +85,7 @@ pub fn run() -> Result<()> {
     Ok(())
 }
 
-/// Those that answer.
+/// The targets that accept a connection within the timeout.
 fn open(targets: &[SocketAddr], answer: Duration) -> Vec<SocketAddr> {
     let next = AtomicUsize::new(0);
     let found = Mutex::new(Vec::new());
@@ -106,11 +105,11 @@ fn open(targets: &[SocketAddr], answer: Duration) -> Vec<SocketAddr> {
     found.into_inner().unwrap_or_default()
 }
 
-/// Asks all from the network of a process on this machine. What must answer is asked for again if it was silent: the
+/// Returns the targets that are open from a process's network namespace. Those in `must` get a second try, because the
 /// machine may be busy.
 ///
 /// # Errors
-/// The process has gone, or `nsenter` is not there.
+/// The process has exited, or `nsenter` is missing.
 pub fn from_network_of(
     process: &str,
     targets: &BTreeSet<SocketAddr>,

@@ -1,4 +1,4 @@
-//! Predictions beside what happened: a row for each loss and service, how many are wrong, and the table that shows it.
+//! A table that compares the predictions of `muster whatif` with observations, one row per loss and service.
 
 use std::fmt;
 
@@ -9,27 +9,27 @@ use serde::Serialize;
 const HEADS: [&str; 7] =
     ["LOST", "SERVICE", "WRITES", "READS", "COPIES LEFT", "THEN ONE MORE", "WHOLE AGAIN"];
 
-/// One prediction beside what was seen of it.
+/// A prediction and its observation.
 #[derive(Debug, Serialize)]
 pub struct Cell {
     predicted: String,
-    /// Absent = nothing could be seen: then it is neither right nor wrong.
+    /// `None` if it could not be observed. The cell then does not count.
     seen: Option<String>,
     wrong: bool,
 }
 
 impl Cell {
-    /// Right if both are the same.
+    /// A cell that is correct if both texts are equal.
     pub fn new(predicted: &str, seen: &str) -> Self {
         Self::judged(predicted, seen.to_owned(), predicted == seen)
     }
 
-    /// For what is said in other words than it is seen.
+    /// A cell that the caller has compared.
     pub fn judged(predicted: &str, seen: String, right: bool) -> Self {
         Self { predicted: predicted.to_owned(), seen: Some(seen), wrong: !right }
     }
 
-    /// Nothing was seen of it.
+    /// A cell without an observation.
     pub fn unseen(predicted: &str) -> Self {
         Self { predicted: predicted.to_owned(), seen: None, wrong: false }
     }
@@ -42,25 +42,25 @@ impl fmt::Display for Cell {
     }
 }
 
-/// Writes, reads or changes, in the words of `muster whatif`.
+/// The label for whether writes, reads or changes continue.
 pub const fn flow(goes_on: bool) -> &'static str {
     if goes_on { "go on" } else { "stop" }
 }
 
-/// Whether one more loss is borne, in the same words.
+/// The label for whether one more loss is tolerated.
 pub const fn bearing(bears: bool) -> &'static str {
     if bears { "bears it" } else { "stops" }
 }
 
-/// One loss and what it did to one service, or to the coordinators. An absent cell = nothing was said.
+/// The effect of one loss on one service, or on the coordinators. A cell is `None` without a prediction.
 #[derive(Debug, Serialize)]
 pub struct Row {
     /// `host` or `coordinator`.
     pub what: &'static str,
-    /// Those that were lost together.
+    /// The hosts or coordinators that were lost together.
     pub names: Vec<String>,
     pub service: String,
-    /// Of coordinators: changes.
+    /// For coordinators, whether they accept changes.
     pub writes: Cell,
     pub reads: Option<Cell>,
     pub copies_left: Option<Cell>,
@@ -78,7 +78,7 @@ impl Row {
         self.writes.seen.as_deref() == Some(flow(true))
     }
 
-    /// The same service after the same loss and one more.
+    /// Whether this row has the same service and losses as `other`, and one more loss.
     fn is_one_more_than(&self, other: &Self) -> bool {
         let same = self.what == other.what && self.service == other.service;
         let more = self.names.len() == other.names.len() + 1;
@@ -86,7 +86,6 @@ impl Row {
     }
 }
 
-/// All losses that were made.
 #[derive(Debug, Default, Serialize)]
 #[serde(transparent)]
 pub struct Matrix {
@@ -98,7 +97,7 @@ impl Matrix {
         self.rows.extend(rows);
     }
 
-    /// What was said of one more loss, beside the rows in which just that was lost, too.
+    /// Checks each prediction about one more loss against the rows that include such a loss.
     pub fn judge_one_more(&mut self) {
         let seen: Vec<Option<bool>> = self.rows.iter().map(|row| self.bore_one_more(row)).collect();
         for (row, bore) in self.rows.iter_mut().zip(seen) {
@@ -108,10 +107,10 @@ impl Matrix {
         }
     }
 
-    /// Whether it went on with whichever one more was lost; absent = no more was.
+    /// Whether writes continued after every additional loss, or `None` if none was tested.
     fn bore_one_more(&self, row: &Row) -> Option<bool> {
         if !row.goes_on() {
-            // What has stopped does not go on with less.
+            // A service that has stopped tolerates no further loss.
             return Some(false);
         }
         let more: Vec<&Row> = self.rows.iter().filter(|other| other.is_one_more_than(row)).collect();
@@ -127,7 +126,7 @@ impl Matrix {
         self.rows.iter().filter(|row| row.cells().into_iter().flatten().any(|cell| cell.wrong)).collect()
     }
 
-    /// Predictions that did not come true.
+    /// The number of wrong predictions.
     pub fn wrong(&self) -> usize {
         self.cells().filter(|cell| cell.wrong).count()
     }

@@ -1,4 +1,4 @@
-//! A provider's name server, which knows one name. Runs as a process of its own, in the network between the hosts.
+//! A mock upstream DNS server with one record. It runs as a subprocess in the network between the hosts.
 
 use std::net::{Ipv4Addr, UdpSocket};
 
@@ -6,14 +6,13 @@ use anyhow::Result;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Packet, PacketFlag, RCODE, ResourceRecord, TYPE};
 
-/// The hidden subcommand of this program.
+/// The hidden subcommand that runs it.
 pub const SUBCOMMAND: &str = "resolves";
-/// The name that it knows.
+/// The name and address of its record.
 pub const NAME: &str = "outside.example";
-/// What that stands for.
 pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 7);
 
-/// Listens, says so, and answers until it is killed.
+/// Listens, prints `up`, and responds until it is killed.
 ///
 /// # Errors
 /// The port is taken.

@@ -1,4 +1,4 @@
-//! Secrets in every form in which they could lie about, and the search for all of them at once.
+//! Searches data for many secrets at once, in plain text, hex and base64.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -8,23 +8,23 @@ use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 
-/// A shorter secret would be found by chance. Bytes.
+/// The minimum length in bytes. A shorter secret could match by chance.
 const SHORTEST: usize = 12;
-/// What begins the base64 of any private key in a PEM file says nothing about which key it is.
+/// The base64 prefix that all P-256 private keys in PKCS #8 share, and that identifies none.
 const KEY_PREFIX: &str = "MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQg";
 
-/// Finds secrets, and says which; never prints one.
+/// Finds secrets, and reports their names but never their values.
 pub struct Needles {
     search: AhoCorasick,
-    /// By number of the pattern: the secret's name and the form.
+    /// The secret's name and encoding for each pattern.
     of: Vec<(String, &'static str)>,
 }
 
 impl Needles {
-    /// Named secrets; several may have one name (lines of a key).
+    /// Takes names and values. Several values may share a name, such as the lines of a key.
     ///
     /// # Errors
-    /// One is too short to be told from chance.
+    /// A value is shorter than `SHORTEST`.
     pub fn new(secrets: &[(String, Vec<u8>)]) -> Result<Self> {
         let mut patterns = Vec::new();
         let mut of = Vec::new();
@@ -39,15 +39,15 @@ impl Needles {
         Ok(Self { search: search.context("too many secrets")?, of })
     }
 
-    /// How many forms of secrets are looked for.
+    /// The number of patterns.
     pub fn len(&self) -> usize {
         self.of.len()
     }
 
-    /// What is in there, and how many bytes were read.
+    /// The secrets found with their encodings, and the number of bytes read.
     ///
     /// # Errors
-    /// It cannot be read to its end.
+    /// Reading fails.
     pub fn within(&self, reader: impl Read) -> std::io::Result<(BTreeSet<(String, &'static str)>, u64)> {
         let mut counted = Counted { reader, bytes: 0 };
         let mut found = BTreeSet::new();
@@ -71,7 +71,7 @@ impl<R: Read> Read for &mut Counted<R> {
     }
 }
 
-/// As it is, in hex, and in base64 at each of the three places that it can have in a longer text.
+/// A secret in plain text, in hex, and in base64 at each of its three alignments.
 fn forms(secret: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
     let mut all = vec![
         ("plain", secret.to_vec()),
@@ -80,7 +80,7 @@ fn forms(secret: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
     ];
     for before in 0..3 {
         let text = [&b"\0\0"[..before], secret].concat();
-        // Characters that bits of a neighbour go into are left out at both ends.
+        // Drop the characters at both ends that depend on neighbouring bytes.
         let (first, last) = ([0, 2, 3][before], text.len() * 8 / 6);
         for engine in [STANDARD, URL_SAFE] {
             all.push(("base64", engine.encode(&text).as_bytes()[first..last].to_vec()));
@@ -91,8 +91,7 @@ fn forms(secret: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
     all
 }
 
-/// What of a stored secret is looked for: a password as it is; of PEM text each line of a private key, since what
-/// stands around it (certificates) is no secret.
+/// The parts of a stored secret to search for: a whole password, or each line of a PEM private key. Certificates are public.
 pub fn parts(stored: &[u8]) -> Vec<Vec<u8>> {
     let text = String::from_utf8_lossy(stored);
     if !text.contains("-----BEGIN") {

@@ -1,4 +1,4 @@
-//! A whole platform on emulated hosts: brought up with the commands of the install guide, by role, on any names.
+//! A platform on emulated hosts, created with the commands of a manual installation.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,19 +18,16 @@ const CONTEXT: &str = "/var/lib/muster/coordinator/admin.context.json";
 
 /// The platform under test.
 pub struct Platform {
-    /// Names and sizes.
     pub settings: Settings,
-    /// The hosts' world.
     pub testbed: Testbed,
-    /// The operator.
     pub cli: Cli,
 }
 
 impl Platform {
-    /// Whatever the environment names, running or not.
+    /// The platform that the environment variables describe. It need not be running.
     ///
     /// # Errors
-    /// Not root, or an unusable variable.
+    /// The user is not root, or a variable is invalid.
     pub fn from_env() -> Result<Self> {
         let settings = Settings::from_env()?;
         let testbed = Testbed::from_env()?;
@@ -39,7 +36,7 @@ impl Platform {
         Ok(Self { settings, testbed, cli })
     }
 
-    /// Hosts in their order.
+    /// All emulated hosts, in order.
     ///
     /// # Errors
     /// The testbed's state cannot be read.
@@ -47,10 +44,10 @@ impl Platform {
         self.testbed.hosts()
     }
 
-    /// Boots hosts, forms the coordinator cluster, joins all agents. Does only what is not done yet.
+    /// Boots the hosts, forms the coordinator cluster and joins all agents. Skips the steps that are already done.
     ///
     /// # Errors
-    /// A step failed; a later call goes on from there.
+    /// A step failed. A later call resumes from it.
     pub fn up(&self) -> Result<()> {
         let count = self.settings.hosts;
         let hosts = self.boot()?;
@@ -66,7 +63,7 @@ impl Platform {
         step("all hosts ready", || self.wait_for_hosts(count))
     }
 
-    /// Hosts with images and nothing else.
+    /// Boots hosts that have the images, but no platform.
     ///
     /// # Errors
     /// The images were not built, or a host does not come up.
@@ -103,16 +100,16 @@ impl Platform {
                 ],
             )?;
         } else if context_file(&self.testbed).exists() {
-            // It has followed a rotation of the CA, which the first operator's own file on the host does not.
+            // Keep the local context: it follows CA rotations, and the copy on the host does not.
             return self.start_first(host);
         }
         self.rejoin(host)
     }
 
-    /// Starts the coordinator that was made on this host, and goes on with its first operator.
+    /// Copies the admin context from a newly initialized or rebuilt coordinator, and starts that coordinator.
     ///
     /// # Errors
-    /// It does not answer.
+    /// It does not respond.
     pub fn rejoin(&self, host: &Host) -> Result<()> {
         let context = exec(host, &["cat", CONTEXT])?;
         write_private(&context_file(&self.testbed), &context)?;
@@ -124,7 +121,7 @@ impl Platform {
         wait("first coordinator", Duration::from_secs(30), || self.status()).map(drop)
     }
 
-    /// Lets a host join a rebuilt platform with everything that it has; what its agent says.
+    /// Joins a host with `--adopt`, which keeps its members, and returns the agent's output.
     ///
     /// # Errors
     /// It is refused.
@@ -135,7 +132,7 @@ impl Platform {
         exec(host, &[&words[..], &["--advertise", &advertise]].concat())
     }
 
-    /// Starts the coordinators that were made and do not run.
+    /// Starts the coordinator on every host that has one.
     ///
     /// # Errors
     /// One does not start.
@@ -148,7 +145,7 @@ impl Platform {
         Ok(())
     }
 
-    /// Lets a host be a coordinator, from its token to the running unit.
+    /// Joins a host as a coordinator, and starts its unit.
     ///
     /// # Errors
     /// It cannot join.
@@ -164,7 +161,7 @@ impl Platform {
         host.unit_start("muster-coordinator")
     }
 
-    /// Makes a host one of the platform's, from its token to the running units.
+    /// Joins a host as an agent, and starts its units.
     ///
     /// # Errors
     /// It cannot join.
@@ -198,7 +195,7 @@ impl Platform {
         Ok(answer["token"].as_str().context("no token in the answer")?.to_owned())
     }
 
-    /// Where a host's coordinator is.
+    /// The address and port of a host's coordinator.
     #[must_use]
     pub fn endpoint(&self, host: &Host) -> String {
         format!("{}:{}", host.address(), self.settings.port)
@@ -208,10 +205,10 @@ impl Platform {
         Ok(self.endpoint(self.hosts()?.first().context("no host")?))
     }
 
-    /// Waits until this many coordinators vote.
+    /// Waits until there are exactly this many voters.
     ///
     /// # Errors
-    /// They do not.
+    /// The deadline passes.
     pub fn wait_for_voters(&self, count: usize) -> Result<()> {
         wait("coordinators that vote", Duration::from_secs(60), || {
             let status = self.status()?;
@@ -224,7 +221,7 @@ impl Platform {
     fn wait_for_hosts(&self, count: usize) -> Result<()> {
         wait("hosts", Duration::from_secs(60), || {
             let hosts: Vec<HostView> = self.cli.json(&["host", "ls"])?;
-            // A size that is not told yet is no room for anything.
+            // Nothing can be placed on a host until it has reported its capacity.
             let told = |host: &&HostView| host.liveness == Liveness::Ready && host.facts.memory_bytes > 0;
             let ready = hosts.iter().filter(told).count();
             ensure!(ready == count, "{ready} of {count} ready");
@@ -232,28 +229,28 @@ impl Platform {
         })
     }
 
-    /// The whole platform as an operator sees it.
+    /// The output of `muster status`.
     ///
     /// # Errors
-    /// No coordinator answered.
+    /// No coordinator responded.
     pub fn status(&self) -> Result<PlatformView> {
         self.cli.json(&["status"])
     }
 
-    /// One service.
+    /// One service's status.
     ///
     /// # Errors
-    /// It does not exist, or no coordinator answered.
+    /// It does not exist, or no coordinator responded.
     pub fn service(&self, name: &str) -> Result<ServiceView> {
         let status = self.status()?;
         let found = status.services.into_iter().find(|service| service.name.as_str() == name);
         found.with_context(|| format!("no service {name}"))
     }
 
-    /// Waits until the service is as its spec says.
+    /// Waits until the service is healthy.
     ///
     /// # Errors
-    /// It is not within `deadline`; the reasons are told.
+    /// The deadline passes. The error includes the health reasons.
     pub fn wait_healthy(&self, name: &str, deadline: Duration) -> Result<ServiceView> {
         wait(&format!("{name} healthy"), deadline, || {
             let service = self.service(name)?;
@@ -267,10 +264,10 @@ impl Platform {
         })
     }
 
-    /// The leading member of a service, and its host.
+    /// The ready member with the role `leader`, and its host.
     ///
     /// # Errors
-    /// None is known to lead.
+    /// There is no leader.
     pub fn leader(&self, service: &str) -> Result<(MemberView, Host)> {
         let service = self.service(service)?;
         let leads = |member: &&MemberView| member.role.as_deref() == Some("leader") && member.ready;
@@ -279,10 +276,10 @@ impl Platform {
         Ok((member, host))
     }
 
-    /// Host whose coordinator leads.
+    /// The host of the leading coordinator.
     ///
     /// # Errors
-    /// None is known to lead.
+    /// There is no leader.
     pub fn leading_coordinator(&self) -> Result<Host> {
         let status = self.status()?;
         let leader = status.coordinators.iter().find(|c| c.leader).context("no coordinator leads")?;
@@ -304,17 +301,17 @@ impl Platform {
         Ok(path)
     }
 
-    /// Applies a spec and waits for its end.
+    /// Applies a spec, and waits for the rollout.
     ///
     /// # Errors
-    /// What the CLI said.
+    /// `muster apply` fails.
     pub fn apply(&self, yaml: &str) -> Result<String> {
         let path = self.write_spec("spec.yaml", yaml)?;
         self.cli.run(&["--yes", "apply", &path.to_string_lossy()])
     }
 }
 
-/// Where the operator's context of a testbed is kept.
+/// The path of the operator's context file.
 fn context_file(testbed: &Testbed) -> PathBuf {
     testbed.config().dir.join("operator.context.json")
 }
@@ -323,10 +320,10 @@ fn exists(host: &Host, path: &str) -> Result<bool> {
     Ok(host.exec(&["test", "-e", path])?.success())
 }
 
-/// Runs one of our programs, or any other, inside a host.
+/// Runs a command on a host, and returns its standard output. Names with `muster-` refer to the installed binaries.
 ///
 /// # Errors
-/// Any exit code but 0, with what it said.
+/// The exit code is not 0. The error includes the output.
 pub fn exec(host: &Host, words: &[&str]) -> Result<String> {
     let program = match words.first() {
         Some(name) if name.starts_with("muster-") => format!("{PROGRAMS}/{name}"),

@@ -1,11 +1,10 @@
-//! Names, counts and subnets of a run, from the environment only: nothing may depend on the names in an example.
+//! The names, sizes and subnets of a run. Environment variables override them, so no scenario may hard-code one.
 
 use std::env;
 
 use anyhow::{Context, Result, ensure};
 use muster_model::ids::Name;
 
-/// What a run is called and how large it is.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The platform. `MUSTER_SHOW_PLATFORM`.
@@ -36,7 +35,7 @@ pub struct Settings {
 
 impl Settings {
     /// # Errors
-    /// A variable that is set to something unusable, with its name.
+    /// A variable has an invalid value.
     pub fn from_env() -> Result<Self> {
         let text = |key: &str, default: &str| env::var(key).unwrap_or_else(|_| default.to_owned());
         let name = |key: &str, default: &str| {

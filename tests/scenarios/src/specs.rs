@@ -1,8 +1,8 @@
-//! Spec files of the scenarios, made of the run's own names and subnets.
+//! Spec fragments for the scenarios, with the run's names and subnets.
 
 use crate::settings::Settings;
 
-/// An application with a page, on two networks, published nowhere.
+/// An app that serves `text` on port 8080 in the `proxy` network.
 #[must_use]
 pub fn app(settings: &Settings, replicas: u32, text: &str) -> String {
     let (name, network) = (&settings.app, "proxy");
@@ -29,7 +29,7 @@ pub fn app(settings: &Settings, replicas: u32, text: &str) -> String {
     )
 }
 
-/// A client of the database in its network: stays up, so that scenarios can try things from inside.
+/// An idle app in which scenarios run probes. With `uses`, it declares the PostgreSQL service.
 #[must_use]
 pub fn client(name: &str, settings: &Settings, network: &str, replicas: u32, uses: bool) -> String {
     let uses =
@@ -62,7 +62,7 @@ pub fn postgres(settings: &Settings, image: &str, etcd_image: &str) -> String {
     )
 }
 
-/// The S3 service with this image, on three hosts, replaced soon when one is lost.
+/// The S3 service with this image. A lost member is replaced after 60 s.
 #[must_use]
 pub fn s3(settings: &Settings, image: &str) -> String {
     let name = &settings.s3;
@@ -76,7 +76,7 @@ pub fn s3(settings: &Settings, image: &str) -> String {
     )
 }
 
-/// A whole file around some services.
+/// A complete spec with these services.
 #[must_use]
 pub fn platform(settings: &Settings, services: &[String]) -> String {
     format!(
@@ -96,7 +96,7 @@ services:
     )
 }
 
-/// Image of PostgreSQL in everyday use.
+/// The default PostgreSQL image.
 pub const IMAGE: &str = "muster/postgres:17";
 /// PostgreSQL's etcd.
 pub const ETCD: &str = "muster/etcd:3.6.16";
@@ -104,7 +104,7 @@ pub const ETCD: &str = "muster/etcd:3.6.16";
 pub const BEFORE: &str = "muster/postgres:17-before";
 /// One that never becomes healthy.
 pub const BROKEN: &str = "muster/postgres:17-broken";
-/// MariaDB, in the same three.
+/// The same three variants for MariaDB.
 pub const MARIADB: &str = "muster/mariadb:11.8";
 pub const MARIADB_BEFORE: &str = "muster/mariadb:11.8-before";
 pub const MARIADB_BROKEN: &str = "muster/mariadb:11.8-broken";
@@ -112,9 +112,9 @@ pub const MARIADB_BROKEN: &str = "muster/mariadb:11.8-broken";
 pub const REDIS: &str = "muster/redis:8.0";
 pub const REDIS_NEXT: &str = "muster/redis:8.0-next";
 pub const REDIS_BROKEN: &str = "muster/redis:8.0-broken";
-/// S3 in everyday use.
+/// The default S3 image.
 pub const S3_IMAGE: &str = "muster/minio:2026-02-12-p1";
 /// The same with another checksum.
 pub const S3_NEXT: &str = "muster/minio:2026-02-12-next";
-/// One that ends at once.
+/// One that exits at once.
 pub const S3_BROKEN: &str = "muster/minio:2026-02-12-broken";

@@ -1,5 +1,5 @@
-//! Who takes writes, as clients see it: one writer at each way into a service (a member of PostgreSQL or Redis, a proxy of
-//! Galera), which cannot go on at another one.
+//! Detects split brain from the clients' side. A witness is a writer that is pinned to one endpoint: a member of PostgreSQL
+//! or Redis, or a proxy of Galera.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,19 +13,18 @@ use crate::clock::{now_ms, wait};
 use crate::platform::Platform;
 use crate::writer::{Acknowledged, WRITES_PER_SECOND, Writer, connections_of, judge_losses};
 
-/// No role comes back to a member sooner: who took a write between two of another's that are so close took it beside that one.
+/// No role moves away and back within this time. So a write between two such close writes of another member is concurrent.
 const BESIDE_MS: u64 = 2_000;
 const FIRST_PORT: u16 = 9_361;
-/// Where a member of PostgreSQL itself listens: connection strings name its proxies.
+/// The port of a PostgreSQL member. Connection strings have that of the proxies.
 const POSTGRES_PORT: u16 = 5_432;
 
-/// Running writers.
 pub struct Witnesses {
     writers: Vec<Writer>,
 }
 
 impl Witnesses {
-    /// One for each of `ways`, at its address and on its host. That of a host that is going to be `lost` is on another one.
+    /// Starts a witness for each of `ways`, on that member's host. One whose host will be `lost` runs on another host.
     ///
     /// # Errors
     /// They do not start, or none of them writes.
@@ -49,7 +48,7 @@ impl Witnesses {
         Ok(witnesses)
     }
 
-    /// Until a second of writes that were sent from now on is acknowledged.
+    /// Waits until one second's worth of new writes is acknowledged.
     fn wait_for_writes(&self) -> Result<()> {
         let from = now_ms();
         wait("writes of a witness", Duration::from_secs(30), || {
@@ -59,7 +58,7 @@ impl Witnesses {
         })
     }
 
-    /// One for each member of the platform's PostgreSQL.
+    /// Starts a witness for each member of the platform's PostgreSQL.
     ///
     /// # Errors
     /// They do not start, or none of them writes.
@@ -68,7 +67,7 @@ impl Witnesses {
         Self::start(platform, ("postgres", service), &platform.service(service)?.members, lost)
     }
 
-    /// Takes out that of the last way, for who judges it alone.
+    /// Removes the last witness, so that the caller can check it separately.
     pub fn pop(&mut self) -> Option<Writer> {
         self.writers.pop()
     }
@@ -76,7 +75,7 @@ impl Witnesses {
     /// What was acknowledged so far, in the order in which it was sent.
     ///
     /// # Errors
-    /// A ledger cannot be read.
+    /// A write log cannot be read.
     pub fn writes(&self) -> Result<Vec<Acknowledged>> {
         let each: Result<Vec<_>> = self.writers.iter().map(Writer::writes).collect();
         let mut all = each?.concat();
@@ -84,10 +83,10 @@ impl Witnesses {
         Ok(all)
     }
 
-    /// Ends them. How many writes each member took, and how many were taken beside another member.
+    /// Stops them, and returns the number of writes per member and of concurrent writes.
     ///
     /// # Errors
-    /// More than `beside_max` were.
+    /// More than `beside_max` writes were concurrent with another member's.
     pub fn judge(mut self, beside_max: u64) -> Result<Value> {
         let (writes, beside) = self.end(beside_max)?;
         let mut took: BTreeMap<&str, u64> = BTreeMap::new();
@@ -95,10 +94,10 @@ impl Witnesses {
         Ok(json!({ "took": took, "beside_another": beside }))
     }
 
-    /// Ends them, where writes must go on by now, and none may be taken beside another member or be lost. What was acknowledged.
+    /// Waits for new writes, stops the witnesses, and returns the acknowledged writes.
     ///
     /// # Errors
-    /// That is not so, or fewer than `acked_min` were acknowledged.
+    /// Writes do not resume, one was concurrent or lost, or fewer than `acked_min` were acknowledged.
     pub fn judge_lossless(mut self, acked_min: usize) -> Result<Vec<Acknowledged>> {
         self.wait_for_writes()?;
         let (writes, _) = self.end(0)?;
@@ -128,8 +127,8 @@ pub fn longest_pause(writes: &[Acknowledged]) -> u64 {
     times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
-/// Writes that were sent after one that another member had acknowledged, and acknowledged before that member's next one was sent.
-/// An answer that is read late makes none: it is not known to lie between them.
+/// The writes that were sent and acknowledged strictly between two close writes of another member. A response that was read
+/// late therefore causes no false positive.
 fn beside(writes: &[Acknowledged]) -> Vec<&Acknowledged> {
     let is_between = |write: &&Acknowledged| {
         let others = || writes.iter().filter(|other| other.by != write.by);
@@ -141,7 +140,7 @@ fn beside(writes: &[Acknowledged]) -> Vec<&Acknowledged> {
     writes.iter().filter(is_between).collect()
 }
 
-/// The connection string for one address alone, as a client has it that knows no clusters.
+/// Restricts a connection string to one address, and disables cluster redirects.
 pub(crate) fn only_at(url: &str, address: &str) -> Result<String> {
     let (login, rest) = url.rsplit_once('@').context("a connection string without login")?;
     let (servers, path) = rest.split_once('/').context("a connection string without database")?;

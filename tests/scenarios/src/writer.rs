@@ -1,4 +1,4 @@
-//! A client that writes steadily and keeps a ledger, in the network of a host of our choice.
+//! Runs `muster-writer` on a host: a client that writes at a steady rate, and logs each write for later verification.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -11,21 +11,20 @@ use serde_json::{Value, json};
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
 
-/// Longest time until it writes steadily.
+/// The deadline for writes to become steady.
 const STEADY: Duration = Duration::from_secs(30);
 
-/// Longest time until what was acknowledged is compared: what is denied is asked for again.
+/// The deadline for verification, which retries items that the server reports as missing.
 const VERIFIED: Duration = Duration::from_secs(180);
 
-/// Of every writer here.
 pub const WRITES_PER_SECOND: u64 = 40;
 
-/// Two seconds of writes. An engine that answers before its replicas have an item may lose the last moments with its
-/// master. Where a replica without data is made to lead, all is lost: more than this, since no fault comes sooner.
+/// The loss that asynchronous replication may have: two seconds of writes. Every fault comes later than that, so promoting
+/// an empty replica exceeds this bound.
 pub const LAST_WRITES: u64 = 2 * WRITES_PER_SECOND;
 
-/// Every engine has two seconds for an answer. One that was read much later had waited for a writer that stood still with
-/// its host: when it was given is not known.
+/// Writes time out after two seconds. A response that was read much later waited for a frozen writer, so its real time is
+/// unknown.
 const READ_LATE_MS: u64 = 5_000;
 
 /// Where the hosts have the CA's certificate, for the connection strings of [`connections`].
@@ -42,15 +41,15 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Starts it on a host, against connection strings with passwords.
+    /// Starts a PostgreSQL writer on a host. The connection strings include passwords.
     ///
     /// # Errors
-    /// It does not start, or does not write steadily.
+    /// It does not start.
     pub fn start(host: Host, name: &str, endpoints: &[String], port: u16) -> Result<Self> {
         Self::of("postgres", host, name, endpoints, port)
     }
 
-    /// The same for any engine that it knows.
+    /// The same for any engine.
     ///
     /// # Errors
     /// It does not start.
@@ -73,10 +72,10 @@ impl Writer {
         Ok(Self { host, child, config, ledger, port, ended: false })
     }
 
-    /// Waits until it is acknowledged steadily.
+    /// Waits until its writes are acknowledged steadily.
     ///
     /// # Errors
-    /// It is not in time.
+    /// The deadline passes.
     pub fn wait_steady(&self) -> Result<()> {
         wait("steady writes", STEADY, || {
             let status = self.status()?;
@@ -91,23 +90,23 @@ impl Writer {
         serde_json::from_str(&out).with_context(|| format!("status {out}"))
     }
 
-    /// When rows were acknowledged so far, milliseconds since 1970, from the ledger on disk.
+    /// The times of all acknowledgements so far, in Unix milliseconds.
     ///
     /// # Errors
-    /// The ledger cannot be read.
+    /// The write log cannot be read.
     pub fn acknowledged(&self) -> Result<Vec<u64>> {
         Ok(self.writes()?.into_iter().map(|write| write.at).collect())
     }
 
-    /// The same with who took each, and when it was sent.
+    /// All acknowledged writes so far.
     ///
     /// # Errors
-    /// The ledger cannot be read.
+    /// The write log cannot be read.
     pub fn writes(&self) -> Result<Vec<Acknowledged>> {
         Ok(acknowledged(&exec(&self.host, &["cat", &self.ledger])?))
     }
 
-    /// What it is compared through in the end: the running one goes on as it is.
+    /// Sets the endpoints for the final verification. The running process is not affected.
     ///
     /// # Errors
     /// Its configuration cannot be written.
@@ -116,14 +115,14 @@ impl Writer {
         Ok(self)
     }
 
-    /// Its configuration with other connection strings, as a file of its host.
+    /// Writes its configuration with other connection strings to a file on its host.
     fn configure(&self, endpoints: &[String], file: &str) -> Result<()> {
         let mut body: Value = serde_json::from_str(&exec(&self.host, &["cat", &self.config])?)?;
         body["endpoints"] = json!(endpoints);
         exec(&self.host, &["sh", "-c", &format!("umask 077; printf '%s' '{body}' > {file}")]).map(drop)
     }
 
-    /// Stops it and compares its ledger with the database.
+    /// Stops it, and verifies its write log against the database.
     ///
     /// # Errors
     /// It does not stop, or the database cannot be read.
@@ -139,7 +138,7 @@ impl Writer {
         self
     }
 
-    /// Stops it; nothing is compared.
+    /// Stops it without verification.
     ///
     /// # Errors
     /// It does not stop.
@@ -147,7 +146,7 @@ impl Writer {
         self.end()
     }
 
-    /// A reader beside it, of the first item that was acknowledged.
+    /// Starts a reader that repeatedly reads the first acknowledged item.
     ///
     /// # Errors
     /// It does not start.
@@ -165,12 +164,12 @@ impl Writer {
         Reader::start(self.host.clone(), &config, &self.ledger)
     }
 
-    /// How its process is called.
+    /// The pattern that identifies its process.
     fn command_line(&self) -> String {
         format!("muster-writer run --config {}", self.config)
     }
 
-    /// Stops it, once; what it wrote can still be compared.
+    /// Stops it if it still runs. Its writes can be verified later.
     ///
     /// # Errors
     /// It does not stop.
@@ -192,7 +191,7 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        // Its scenario ended early: it would write on, and keep its port from the next one.
+        // The scenario ended early. The process would keep writing, and block the port for the next one.
         if matches!(self.child.try_wait(), Ok(None)) {
             let _ = self.host.exec(&["pkill", "-KILL", "-f", &self.command_line()]);
             let _ = self.child.kill().and_then(|()| self.child.wait());
@@ -200,7 +199,7 @@ impl Drop for Writer {
     }
 }
 
-/// What the writer of this configuration was acknowledged, compared with the database.
+/// Verifies the acknowledged writes of the writer with this configuration, and returns the summary.
 ///
 /// # Errors
 /// The database cannot be read.
@@ -220,15 +219,14 @@ pub fn verified(host: &Host, config: &str) -> Result<Value> {
 /// A write that was acknowledged. Times are milliseconds since 1970.
 #[derive(Debug, Clone)]
 pub struct Acknowledged {
-    /// The member, where it said who it is; else the address that was written to.
+    /// The member that accepted it if known, and otherwise the endpoint.
     pub by: String,
-    /// When it was sent.
     pub sent: u64,
-    /// When the answer was read.
+    /// When the response was read.
     pub at: u64,
 }
 
-/// The rows of a ledger of which it is known when they were acknowledged.
+/// Parses a write log into the acknowledged writes whose time is known.
 pub fn acknowledged(ledger: &str) -> Vec<Acknowledged> {
     let (mut sent, mut by, mut writes) = (0, String::new(), Vec::new());
     for line in ledger.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
@@ -258,10 +256,10 @@ impl Reader {
         Ok(Self { host, child, config: config.to_owned(), reads: format!("{ledger}.reads") })
     }
 
-    /// When the item was read so far, milliseconds since 1970.
+    /// The times of all successful reads so far, in Unix milliseconds.
     ///
     /// # Errors
-    /// It never was.
+    /// No read has succeeded.
     pub fn reads(&self) -> Result<Vec<u64>> {
         let text = exec(&self.host, &["cat", &self.reads])?;
         // The last line may be half written.
@@ -272,13 +270,13 @@ impl Reader {
 impl Drop for Reader {
     fn drop(&mut self) {
         let words = format!("muster-writer read --config {}", self.config);
-        // A host without power has ended it.
+        // This fails harmlessly if the host has lost power.
         let _ = self.host.exec(&["pkill", "-TERM", "-f", &words]);
         let _ = self.child.kill().and_then(|()| self.child.wait());
     }
 }
 
-/// Connection strings of a service by role, with passwords.
+/// The PostgreSQL service's connection strings for a role, with passwords.
 ///
 /// # Errors
 /// The service has none.
@@ -298,22 +296,22 @@ pub fn connections_of(platform: &Platform, service: &str, role: &str) -> Result<
     Ok(urls)
 }
 
-/// The platform's CA is trusted on every host, beside those before it, as clients must while certificates are renewed.
+/// Adds the platform's CA to the clients' trust file on every host. Earlier CAs stay, as a rotation requires.
 ///
 /// # Errors
-/// The platform does not say who its CA is.
+/// The CA cannot be retrieved.
 pub fn trust(platform: &Platform) -> Result<()> {
     let pem = platform.cli.run(&["ca"])?;
     let mark = pem.lines().rfind(|line| !line.starts_with("-----")).context("an empty CA")?;
     let append = format!("grep -qsxF -e '{mark}' {CA} || printf '%s' '{pem}' >> {CA}");
     for host in platform.hosts()? {
-        // One without power has no use for it.
+        // Hosts without power are skipped.
         let _ = host.exec(&["sh", "-c", &append]);
     }
     Ok(())
 }
 
-/// Nothing acknowledged may be missing, and enough must have been acknowledged for that to mean something.
+/// Checks that no acknowledged write is lost. `acked_min` keeps the check from passing vacuously.
 ///
 /// # Errors
 /// Something is missing, or too little was written.
@@ -321,7 +319,7 @@ pub fn judge_losses(summary: &Value, acked_min: u64) -> Result<()> {
     judge_losses_within(0, summary, acked_min)
 }
 
-/// The same where so many may be missing.
+/// The same, allowing up to `most` lost writes.
 ///
 /// # Errors
 /// More are missing, or too little was written.

@@ -24,7 +24,6 @@ echo "INSERT INTO commits VALUES (now(), repeat('x', 100))" >insert.sql
 pgbench --no-vacuum --file=insert.sql --client=4 --rate=50 --time="$1" --log --log-prefix=commits app >/dev/null
 awk '$3 - $7 > longest { longest = $3 - $7 } END { print longest }' commits.*"#;
 
-/// How much is measured.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Span {
     /// Rounds on each side. All rounds without backups come first, because enabling them restarts the members.

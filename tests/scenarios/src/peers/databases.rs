@@ -1,5 +1,4 @@
-//! A PostgreSQL that Muster runs beside one of plain Patroni: who writes waits for how long, when the leader's container or
-//! its host is gone.
+//! Compares the write gap of Muster's PostgreSQL with that of plain Patroni, when the primary's container or host fails.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -17,32 +16,32 @@ use crate::specs;
 use crate::writer::{Writer, connections};
 
 const CALL: Duration = Duration::from_secs(20);
-/// Longest time until somebody takes writes again, and until all members stream.
+/// The deadline for writes to resume, and for all members to stream.
 const LONGEST: Duration = Duration::from_secs(180);
-/// Rows that must come after a fault: then it is over.
+/// The number of acknowledged rows after which a fault counts as over.
 const AFTER: usize = 80;
 const WRITER_PORT: u16 = 9_371;
 
-/// Who runs the database.
+/// One side of the comparison.
 pub trait Database {
-    /// In what is printed.
+    /// Its name in the output.
     const NAME: &str;
     /// Its three hosts.
     fn hosts(&self) -> &[Host];
-    /// Where the leader is.
+    /// The index of the primary's host.
     ///
     /// # Errors
-    /// Nobody leads.
+    /// There is no primary.
     fn leader(&self) -> Result<usize>;
-    /// What clients are given.
+    /// The clients' connection strings.
     ///
     /// # Errors
-    /// It is not known.
+    /// They cannot be retrieved.
     fn endpoints(&self) -> Result<Vec<String>>;
     /// Waits until all members stream.
     ///
     /// # Errors
-    /// They do not.
+    /// The deadline passes.
     fn wait_whole(&self) -> Result<()>;
 }
 
@@ -86,18 +85,18 @@ impl Database for Muster<'_> {
     }
 }
 
-/// What happens to the leader.
+/// A fault of the primary.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    /// Its container's first process is killed; whoever runs it may start it again.
+    /// Its container's main process is killed once, and may be restarted.
     Container,
-    /// The same, and again each time that it starts.
+    /// It is killed again after every restart.
     Loop,
-    /// Its host loses its power.
+    /// Its host loses power.
     Host,
 }
 
-/// Milliseconds without an acknowledged row.
+/// Injects a fault, and returns the longest write gap in milliseconds.
 fn gap<D: Database>(side: &D, fault: Fault) -> Result<f64> {
     side.wait_whole()?;
     let leader = side.leader()?;
@@ -141,17 +140,17 @@ fn gap<D: Database>(side: &D, fault: Fault) -> Result<f64> {
     Ok(longest as f64)
 }
 
-/// First process of the host's PostgreSQL container.
+/// The PID of the host's PostgreSQL container.
 fn container(host: &Host) -> Result<String> {
     let id = host.docker(&["ps", "-q", "--filter", &format!("ancestor={}", specs::IMAGE)], CALL)?;
     let id = id.lines().next().context("no PostgreSQL runs there")?;
     Ok(host.docker(&["inspect", "-f", "{{.State.Pid}}", id], CALL)?.trim().to_owned())
 }
 
-/// Runs it; how many bars were missed.
+/// Runs the comparison, and returns the number of missed targets.
 ///
 /// # Errors
-/// A side does not come up, or does not come back.
+/// A side does not start or recover.
 pub fn beside_patroni(platform: &Platform, rounds: Rounds) -> Result<usize> {
     let Rounds { count: rounds, kills_only, hosts_only } = rounds;
     let muster = Muster::up(platform)?;
@@ -169,7 +168,7 @@ pub fn beside_patroni(platform: &Platform, rounds: Rounds) -> Result<usize> {
     }
     for number in 0..rounds {
         for (measure, fault) in measures.iter_mut().zip(faults.iter().copied()) {
-            // Who comes first changes.
+            // Alternate which side goes first.
             let pair = if number % 2 == 0 {
                 let ours = gap(&muster, fault)?;
                 (ours, gap(&plain, fault)?)

@@ -28,7 +28,6 @@ const SCRIPTS: [(&str, &str); 2] = [
 ];
 const PARTS: [&str; 7] = ["SIDE", "PGBENCH", "PROXIES", "PRIMARY", "REPLICAS", "MESH AND REST", "IDLE"];
 
-/// How much is measured.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Load {
     /// Rounds of each script; both sides in each.

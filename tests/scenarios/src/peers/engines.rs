@@ -1,4 +1,4 @@
-//! Three engines and what their own events say: the same eyes for both sides.
+//! Times container starts from Docker's own events, so that both sides are measured in the same way.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -8,13 +8,13 @@ use muster_testbed::Host;
 
 use super::LONGEST;
 
-/// Between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(200);
 const CALL: Duration = Duration::from_secs(20);
-/// Part of the command line of every member, before its revision.
+/// Precedes the revision in every member's command line.
 pub const MARK: &str = "bench-revision-";
 
-/// A program that ends at once when it is told to, so that no side waits for a kill.
+/// A command that exits at once on SIGTERM, so that neither side waits for a stop timeout.
 #[must_use]
 pub fn program(revision: usize) -> [String; 3] {
     let script = format!("trap 'exit 0' TERM; : {MARK}{revision}.; sleep 1000000 & wait");
@@ -23,23 +23,22 @@ pub fn program(revision: usize) -> [String; 3] {
 
 /// The hosts of one side.
 pub struct Fleet {
-    /// In their order.
     pub hosts: Vec<Host>,
 }
 
 impl Fleet {
-    /// Nanoseconds since the epoch, as engines write them.
+    /// Unix time in nanoseconds, as in Docker's events.
     #[expect(clippy::unused_self, reason = "the clock of these engines: one machine has one")]
     pub fn now(&self) -> u128 {
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos())
     }
 
-    /// From then until the `count`th start of a member.
+    /// The time from `since` until the `count`th container start.
     pub fn started(&self, since: u128, count: usize) -> Result<Duration> {
         self.started_but(None, since, count)
     }
 
-    /// The same without one host.
+    /// The same, ignoring one host.
     pub fn started_but(&self, without: Option<usize>, since: u128, count: usize) -> Result<Duration> {
         let began = Instant::now();
         loop {
@@ -62,7 +61,7 @@ impl Fleet {
         Ok(lines(&self.hosts[host], MARK)?.len())
     }
 
-    /// Waits until exactly so many members run, all of one revision, and still do a moment later.
+    /// Waits until exactly `count` members run, all of this revision, in ten consecutive polls.
     pub fn settle(&self, revision: usize, count: usize) -> Result<()> {
         let (began, mark) = (Instant::now(), format!("{MARK}{revision}."));
         let mut calm = 0;
@@ -79,7 +78,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Kills one member's process on a host; when.
+    /// Kills one member's process on a host, and returns the time of the kill.
     pub fn kill_one(&self, host: usize) -> Result<u128> {
         let host = &self.hosts[host];
         let member = lines(host, MARK)?.into_iter().next().context("no member there")?;
@@ -98,7 +97,7 @@ fn lines(host: &Host, mark: &str) -> Result<Vec<String>> {
     Ok(ours.filter_map(|line| Some(line.split_once(' ')?.0.to_owned())).collect())
 }
 
-/// When containers were started since then.
+/// The times of the container starts since `since`.
 fn starts_of(host: &Host, since: u128) -> Result<Vec<u128>> {
     let stamp = |nanos: u128| format!("{}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000);
     let until = SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos();

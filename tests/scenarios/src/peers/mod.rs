@@ -1,5 +1,5 @@
-//! Muster beside Docker Swarm, and its PostgreSQL beside plain Patroni, on engines of their own: both sides stand at once on
-//! one machine and take turns.
+//! Benchmarks against other systems. For Docker Swarm and plain Patroni, each side has its own emulated hosts, and both take
+//! turns on one machine.
 
 pub mod commits;
 mod databases;
@@ -30,24 +30,23 @@ use crate::platform::Platform;
 
 /// Members of the service.
 const MEMBERS: usize = 20;
-/// Longest of anything that is waited for.
+/// The deadline of every wait.
 const LONGEST: Duration = Duration::from_secs(240);
 
-/// After a container was killed nobody is asked for so long: a command takes the processor from the restart that it asks about.
+/// The pause before polling after a kill. A poll would take CPU time from the restart that it measures.
 const UNDISTURBED: Duration = Duration::from_secs(3);
 
-/// Says when a side was without a killed container, in milliseconds since the epoch: `tests/bench/flame` draws these spans.
+/// Prints the start and end of an outage in Unix milliseconds, for `tests/bench/flame`.
 fn tell_outage(side: &str, from: u128, to: u128) {
     println!("outage {side} {from} {to}");
 }
 
-/// How much is measured.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Rounds {
-    /// Rounds; both sides in each.
+    /// Number of rounds, each of which measures both sides.
     #[arg(long = "rounds", default_value_t = 7)]
     count: usize,
-    /// Nothing but a container that is killed once.
+    /// Only measure a container that is killed once.
     #[arg(long)]
     kills_only: bool,
     /// Only the loss of a host, beside Patroni.
@@ -55,22 +54,22 @@ pub struct Rounds {
     hosts_only: bool,
 }
 
-/// Who runs the service.
+/// An orchestrator under comparison.
 trait Side {
     const NAME: &str;
     fn fleet(&self) -> &Fleet;
-    /// Asks for the members, all of this revision, and does not wait for them.
+    /// Creates the service at this revision, without waiting for it.
     fn deploy(&self, revision: usize) -> Result<()>;
-    /// Asks for another revision, one member after the other.
+    /// Starts a rolling update to this revision.
     fn update(&self, revision: usize) -> Result<()>;
-    /// A host whose control plane does not lead.
+    /// The index of a host that is not the control plane's leader.
     fn victim(&self) -> Result<usize>;
-    /// Waits until a host that was started again counts as ready.
+    /// Waits until a restarted host is ready.
     fn rejoined(&self) -> Result<()>;
     fn remove(&self) -> Result<()>;
 }
 
-/// Milliseconds, in the order of the measures.
+/// Runs one round, and returns its times in milliseconds, in the order of the measures.
 fn round(side: &impl Side, number: usize, kills_only: bool) -> Result<Vec<f64>> {
     let fleet = side.fleet();
     let revision = 2 * number;
@@ -120,7 +119,7 @@ fn host_killed(side: &impl Side) -> Result<Duration> {
     Ok(moved)
 }
 
-/// Hosts of the other side, in a network of their own, with the images that were built. `mark` tells them from ours.
+/// A testbed for the other side, with the same images and its own network. `mark` is appended to its names.
 ///
 /// # Errors
 /// The images were not built.
@@ -130,16 +129,16 @@ fn another_testbed(platform: &Platform, mark: char) -> Result<Testbed> {
     config.prefix = format!("{:.9}{mark}", config.prefix);
     config.net[1] = config.net[1].wrapping_add(1);
     let testbed = Testbed::new(config)?;
-    // Hosts that an interrupted run left would be taken for new ones.
+    // Remove the hosts of an interrupted run, which would otherwise be reused.
     testbed.down(false, false)?;
     platform.seed_into(&testbed)?;
     Ok(testbed)
 }
 
-/// Runs it; how many bars were missed.
+/// Runs the comparison, and returns the number of missed targets.
 ///
 /// # Errors
-/// A side does not come up, or does not do what it is asked.
+/// A side does not start, or a step fails.
 pub fn beside_swarm(platform: &Platform, rounds: Rounds) -> Result<usize> {
     let Rounds { count: rounds, kills_only, .. } = rounds;
     let began = Instant::now();
@@ -156,7 +155,7 @@ pub fn beside_swarm(platform: &Platform, rounds: Rounds) -> Result<usize> {
         measures.truncate(1);
     }
     for number in 0..rounds {
-        // Who comes first changes.
+        // Alternate which side goes first.
         let (ours, theirs) = if number % 2 == 0 {
             let ours = round(&muster, number, kills_only)?;
             (ours, round(&swarm, number, kills_only)?)

@@ -1,4 +1,4 @@
-//! Our side: three coordinators, three agents, preset `lan`.
+//! Muster's side of the comparison: three coordinators and three agents, with `detection: lan`.
 
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use super::{LONGEST, MEMBERS, Side};
 use crate::clock::wait;
 use crate::platform::Platform;
 
-/// The platform.
 pub struct Muster<'a> {
     platform: &'a Platform,
     fleet: Fleet,

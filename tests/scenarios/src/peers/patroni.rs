@@ -1,5 +1,5 @@
-//! Patroni as its own example configures it, with one change: a synchronous standby, as on our side. Containers of the same
-//! images in the hosts' own network, started again by Docker; clients are given all three servers.
+//! Plain Patroni with its example configuration, plus a synchronous standby as in Muster. It uses the same images, host
+//! networking and Docker's restart policy. Clients get the addresses of all three servers.
 
 use std::time::Duration;
 
@@ -14,12 +14,10 @@ use crate::specs;
 
 const CALL: Duration = Duration::from_secs(60);
 const LONGEST: Duration = Duration::from_secs(180);
-/// On each host.
 const CONFIG: &str = "/var/lib/muster/patroni.yml";
-/// Of a database that lives for some minutes on this machine.
+/// Not a secret: the database exists only during the benchmark.
 const PASSWORD: &str = "beside";
 
-/// The cluster.
 pub struct Patroni {
     pub testbed: Testbed,
     hosts: Vec<Host>,
@@ -44,7 +42,7 @@ impl Patroni {
         Ok(plain)
     }
 
-    /// All addresses, each behind `before` and with this port.
+    /// Each host's address, with this prefix and port.
     fn addresses(&self, before: &str, port: u16) -> Vec<String> {
         self.hosts.iter().map(|host| format!("{before}{}:{port}", host.address())).collect()
     }
@@ -119,7 +117,7 @@ postgresql:
         anyhow::bail!("no Patroni answers")
     }
 
-    /// The place of the host whose member has this role.
+    /// The index of the host whose member has this role.
     pub fn with_role(&self, role: &str) -> Result<usize> {
         let members = self.members()?;
         let found = members.iter().find(|member| member["role"] == role).context("no such member")?;
@@ -136,7 +134,7 @@ postgresql:
     }
 }
 
-/// How each container is run.
+/// The common arguments of `docker run`.
 fn run<'a>(name: &'a str, volume: &'static str) -> Vec<&'a str> {
     vec!["run", "-d", "--name", name, "--restart", "always", "--network", "host", "-v", volume]
 }

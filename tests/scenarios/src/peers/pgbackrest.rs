@@ -48,7 +48,6 @@ pg_ctl start -l /tmp/by-hand.log -o "-k /tmp -h '' -c hba_file=$PGDATA/pg_hba.co
 until [ "$(psql -XAt -h /tmp -c 'SELECT pg_is_in_recovery()')" = f ]; do sleep 0.05; done"#;
 const CLEAN_UP: &str = "pg_ctl stop -D /work/by-hand -m immediate; rm -r /work/by-hand";
 
-/// How much is measured.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Sizes {
     /// Rounds at each size; both sides in each.

@@ -1,5 +1,5 @@
-//! Docker Swarm, tuned as well as we know how: heartbeats of a second, no delay of restarts and updates, no look at
-//! registries. One manager and two workers, on emulated hosts of its own.
+//! Docker Swarm, tuned for speed: one-second heartbeats, no restart or update delay, and no registry lookups. It has one
+//! manager and two workers.
 
 use std::time::Duration;
 
@@ -12,11 +12,10 @@ use crate::clock::wait;
 use crate::platform::{Platform, exec};
 
 const SERVICE: &str = "bench";
-/// As ours: members of one network, which reach each other on all hosts by name.
+/// An overlay network, so that tasks reach each other by name across hosts, as Muster's members do.
 pub const NETWORK: &str = "bench-net";
 const CALL: Duration = Duration::from_secs(60);
 
-/// The swarm.
 pub struct Swarm {
     pub testbed: Testbed,
     fleet: Fleet,
@@ -39,7 +38,7 @@ impl Swarm {
 
     fn form(&self) -> Result<()> {
         for host in &self.fleet.hosts {
-            // An engine of a swarm must not leave containers running without it.
+            // Swarm mode is incompatible with `live-restore`.
             exec(
                 host,
                 &[
@@ -85,12 +84,12 @@ impl Side for Swarm {
     }
 
     fn deploy(&self, revision: usize) -> Result<()> {
-        // By its id: an image by name is asked for at a registry before each start, which takes seconds without one.
+        // Use the image's ID. A name is looked up at a registry before each start, which takes seconds offline.
         let image = self.manager(&["image", "inspect", "-f", "{{.Id}}", "muster/busybox:1.35"])?;
         let (members, program) = (MEMBERS.to_string(), program(revision));
         let mut words =
             vec!["service", "create", "-d", "--no-resolve-image", "--name", SERVICE, "--replicas", &members];
-        // Names stand for the members themselves, not for an address that the kernel's balancer shares out.
+        // Names resolve to the tasks themselves, not to a virtual IP.
         words.extend(["--network", NETWORK, "--endpoint-mode", "dnsrr"]);
         words.extend(["--restart-delay", "0s", "--restart-condition", "any", "--stop-grace-period", "1s"]);
         words.extend(["--update-parallelism", "1", "--update-delay", "0s", "--update-order", "stop-first"]);

@@ -39,10 +39,9 @@ tls:
   certificates: [{ certFile: /config/tls.pem, keyFile: /config/tls.pem }]
 ";
 
-/// How much is measured.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Load {
-    /// Rounds; both sides in each.
+    /// Number of rounds, each of which measures both sides.
     #[arg(long, default_value_t = 15)]
     rounds: usize,
     /// Seconds of load on each side in a round.

@@ -1,5 +1,5 @@
-//! NATS on the testbed: three servers form, one is killed and comes back, all are restarted one by one; who may speak
-//! to them. The kind that docs/development/adding-a-kind.md walks through.
+//! A NATS cluster: authentication, a killed server, a rolling restart and a replacement. This is the example kind of
+//! docs/development/adding-a-kind.md.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::platform::{Platform, exec};
 use crate::specs;
 use crate::suite::{Effect, Scenario};
 
-/// What they rely on.
+/// Creates the platform if necessary.
 ///
 /// # Errors
 /// The platform does not come up.
@@ -22,7 +22,6 @@ pub fn prepare(platform: &Platform) -> Result<()> {
     platform.up()
 }
 
-/// Scenarios of this file.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "nats",
@@ -48,7 +47,7 @@ pub const SCENARIOS: &[Scenario] = &[
 const WHOLE: Duration = Duration::from_secs(120);
 const DOCKER: Duration = Duration::from_secs(30);
 
-/// Three servers that serve, and a client beside them.
+/// Creates three healthy servers, and a client app.
 fn form(platform: &Platform) -> Result<ServiceView> {
     prepare(platform)?;
     let name = format!("{}-bus", platform.settings.platform);
@@ -99,7 +98,7 @@ fn nats_replace(platform: &Platform) -> Result<Value> {
         r#"{"name":"orders","subjects":["orders.*"],"num_replicas":3}"#,
     )?;
     ensure!(made.contains("stream_create_response") && !made.contains(r#""error""#), "no stream: {made}");
-    // On a platform that was kept it is there, with what the run before put into it.
+    // On a reused platform, the stream has the previous run's message.
     let emptied = ask(&formed, "$JS.API.STREAM.PURGE.orders", "")?;
     ensure!(emptied.contains(r#""success":true"#), "not emptied: {emptied}");
     let stored = ask(&formed, "orders.one", "paid")?;
@@ -121,7 +120,7 @@ fn nats_replace(platform: &Platform) -> Result<Value> {
         Ok(current + 1)
     })?;
     let copied = begin.elapsed().as_secs_f64();
-    // Late, it is nobody any more.
+    // The replaced server returns, and must do no harm.
     platform.testbed.start(host.name())?;
     platform.wait_healthy(name, WHOLE)?;
     Ok(json!({ "lost": slot, "copies": copies, "copied_after_s": copied, "roles": roles(&whole) }))
@@ -141,10 +140,10 @@ fn password(url: &str) -> Result<String> {
     Ok(rest.split('@').next().context("no password")?.to_owned())
 }
 
-/// Speaks NATS from inside a member of an application on the same network, as `printf` takes it; what the server said.
+/// Sends NATS commands, in `printf` syntax, from the client app, and returns the server's response.
 fn speak(platform: &Platform, bus: &ServiceView, password: Option<&str>, words: &str) -> Result<String> {
     let client = platform.wait_healthy("busclient", WHOLE)?;
-    // One that its host took away is still listed.
+    // A member on a lost host is still listed.
     let member = client.members.iter().find(|member| member.ready).context("no client")?;
     let host: Host = platform.testbed.host(member.host.as_str())?;
     let ready = bus.members.iter().find(|m| m.ready).context("no server")?;

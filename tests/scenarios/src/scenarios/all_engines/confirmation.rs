@@ -1,4 +1,4 @@
-//! Losses that no rule can judge: what the platform asks, that it does nothing before the answer, and what follows on it.
+//! Failures whose recovery needs an operator's confirmation: the prompt, the wait for it, and the recovery.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -35,9 +35,9 @@ pub const COLD_START: Scenario = Scenario {
 };
 
 const DOCKER: Duration = Duration::from_secs(120);
-/// An election that can succeed is over long before; then the platform asks.
+/// The deadline for the prompt, far longer than any election.
 const ASKED: Duration = Duration::from_secs(180);
-/// Longer than anything would need to happen by itself.
+/// How long the operation must stay paused.
 const SPELL: Duration = Duration::from_secs(15);
 const WHOLE: Duration = Duration::from_secs(180);
 
@@ -59,7 +59,7 @@ pub fn asked(platform: &Platform, codes: &[&str], about: &str) -> Result<Operati
     Ok(first)
 }
 
-/// Starts a member's server anew while its agent is away, so that nothing else happens to it.
+/// Stops the agent and then kills a member, so that the agent does not react to the crash.
 fn kill_quietly(host: &Host, member: &MemberView) -> Result<()> {
     host.unit_stop("muster-agent")?;
     host.docker(&["kill", &container(host, member)?], DOCKER).map(drop)

@@ -1,4 +1,4 @@
-//! A host of a platform with every engine is emptied, while all of them are written to.
+//! Drains a host under writes to every engine.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ pub const DRAIN: Scenario = Scenario {
 
 const BEFORE: Duration = Duration::from_secs(5);
 
-/// Members that a host is to run.
+/// The members on a host that are not retiring.
 fn on<'a>(status: &'a PlatformView, host: &'a Host) -> impl Iterator<Item = &'a MemberView> {
     let members = status.services.iter().flat_map(|service| &service.members);
     members.filter(|member| member.host.as_str() == host.name() && member.state != "retiring")

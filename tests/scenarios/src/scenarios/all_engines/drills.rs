@@ -1,5 +1,5 @@
-//! Every drill that there is against each engine beside PostgreSQL: what is broken by agents, measured by the drill's own ledger,
-//! and undone.
+//! Five drills against each engine other than PostgreSQL. Agents inject and undo the faults, and the drill's writer measures
+//! them.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ pub const REDIS_REPLICATED: Scenario = Scenario {
 
 pub const S3: Scenario = Scenario {
     name: "s3-drills",
-    what: "S3 passes five drills without loss: two killed servers in turn, freeze, full outage and lost host",
+    what: "S3 passes five drills without loss: a killed server (twice), freeze, full outage and lost host",
     images: image_sets::S3,
     runs: 3,
     act: |platform| all(platform, cluster::name(platform)),
@@ -70,13 +70,13 @@ fn all(platform: &Platform, service: &str) -> Result<Value> {
         let report: Value = platform.cli.json(&["--yes", "drill", "run", &file])?;
         reports.insert(name.to_owned(), drills::judge(&report, rto_max_ms, 200)?);
         platform.wait_healthy(service, WHOLE)?;
-        // What heals afterwards may take its time.
+        // A heal may still be running.
         wait("nothing left", WHOLE, || nothing_left(platform))?;
     }
     Ok(Value::Object(reports))
 }
 
-/// No writer, no operation.
+/// Checks that no drill writer or operation remains.
 fn nothing_left(platform: &Platform) -> Result<()> {
     let status = platform.status()?;
     let writer = status.services.iter().find(|service| service.kind.as_str() == "writer");

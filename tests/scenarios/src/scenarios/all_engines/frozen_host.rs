@@ -1,4 +1,4 @@
-//! A host stands still on a platform with every engine, and wakes up with members that still take themselves for the writers.
+//! Freezes a host on a platform with every engine. It resumes with members that still consider themselves primaries.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -27,15 +27,15 @@ pub const PAUSED: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// Writes before the fault: several times what an engine may lose by it.
+/// How long to write before the fault: several times what an engine may lose.
 const BEFORE: Duration = Duration::from_secs(5);
-/// Longer than any engine waits for a member.
+/// Longer than any engine's failure timeout.
 const STILL: Duration = Duration::from_secs(30);
-/// By then every engine goes on without the host, on a busy machine, too.
+/// The deadline for every engine's failover, even on a busy machine.
 const LATEST: Duration = Duration::from_secs(90);
 const BACK: Duration = Duration::from_secs(180);
 
-/// Kinds, with the role in which a member takes the writes.
+/// Kinds, each with the name of its primary role.
 const GALERA: (&str, &str) = ("mariadb", "leader");
 const REDIS: (&str, &str) = ("redis", "master");
 
@@ -54,11 +54,11 @@ fn paused(platform: &Platform) -> Result<Value> {
     sleep(BEFORE);
     let begin = now_ms();
     let shown = still.pause().and_then(|()| without(platform, &still, &writers, begin));
-    // Also one that stands still only in part.
+    // Resume even after a partly failed pause.
     still.resume()?;
     shown?;
     let (resumed, still_ms) = (Instant::now(), now_ms() - begin);
-    // Writers at full speed leave S3 no time to compare all objects.
+    // Do not wait for operations yet: S3's heal cannot catch up with running writers.
     wait("every service healthy", BACK, || healthy(platform))?;
     let healthy_s = resumed.elapsed().as_secs_f64();
     all_write(&writers)?;
@@ -75,7 +75,7 @@ fn paused(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// A host with all three. Galera's writer is moved to a master of Redis where it is not beside one.
+/// A host with Galera's writer, a Redis primary and an S3 server. Switches Galera over if necessary.
 fn chosen(platform: &Platform) -> Result<(Host, PlatformView)> {
     let status = wait_whole(platform)?;
     let has_others = |member: &&MemberView| {
@@ -110,16 +110,16 @@ fn is_on(member: &MemberView, host: &Host) -> bool {
     member.host.as_str() == host.name()
 }
 
-/// The host stays away until others have its roles and are written to: what it believes when it wakes up is wrong.
+/// Waits until all services accept writes without the frozen host, so that its members resume with stale roles.
 fn without(platform: &Platform, still: &Host, writers: &[(String, Writer)], since: u64) -> Result<()> {
     sleep(STILL);
     wait("the host down", LATEST, || went_down(platform, still.name(), since))?;
     all_write(writers).context("while the host stood still")
 }
 
-/// Every service acknowledges one write after the other from now on.
+/// Waits until every service steadily acknowledges new writes.
 fn all_write(writers: &[(String, Writer)]) -> Result<()> {
-    // Enough for keys of every master of a Redis Cluster.
+    // Enough to reach every Redis shard.
     const ENOUGH: usize = 40;
     let since = now_ms();
     writers.iter().try_for_each(|(name, writer)| {

@@ -1,5 +1,4 @@
-//! A member's data directory is gone, of every engine: nothing is started on an empty one, the others serve, and one command
-//! makes the member anew.
+//! Deletes a member's data directory in each engine. It must not start empty, and `service replace` must rebuild it.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -26,7 +25,7 @@ pub const LOST: Scenario = Scenario {
 const ENGINES: [&str; 4] = ["postgres", "mariadb", "redis", "s3"];
 const DOCKER: Duration = Duration::from_secs(120);
 const SEEN: Duration = Duration::from_secs(60);
-/// Time in which a member would be started after all.
+/// How long the member must stay stopped.
 const WATCHED: Duration = Duration::from_secs(10);
 
 fn volumes_lost(platform: &Platform) -> Result<Value> {
@@ -43,7 +42,7 @@ fn volumes_lost(platform: &Platform) -> Result<Value> {
     Ok(Value::Object(samples))
 }
 
-/// A member that does not lead, of the first service of a kind.
+/// A member other than the primary, in the first service of a kind.
 fn follower(status: &PlatformView, kind: &str) -> Result<MemberView> {
     let service = status.services.iter().find(|service| service.kind.as_str() == kind);
     let members = &service.with_context(|| format!("the file has no {kind}"))?.members;
@@ -51,7 +50,7 @@ fn follower(status: &PlatformView, kind: &str) -> Result<MemberView> {
     members.iter().find(follows).cloned().context("all lead")
 }
 
-/// What the platform says of a member whose directory is gone, and how long it takes to make it anew.
+/// Deletes a member's data and replaces it. Returns its status detail, and the seconds that the replacement took.
 fn lost(platform: &Platform, member: &MemberView) -> Result<(String, f64)> {
     let host = platform.testbed.host(member.host.as_str())?;
     let running = container(&host, member)?;
@@ -69,7 +68,7 @@ fn lost(platform: &Platform, member: &MemberView) -> Result<(String, f64)> {
     sleep(WATCHED);
     ensure!(container(&host, member).is_err(), "it was started on an empty directory");
     let begin = Instant::now();
-    // Refused while another member is late with an answer, on a busy machine.
+    // Retry, because the command is refused while another member's probe is late.
     wait("its replacement", SEEN, || {
         platform.cli.run(&["--yes", "service", "replace", &member.slot.to_string()])
     })?;

@@ -1,4 +1,4 @@
-//! Members that come, go and are replaced by command, and verbs that an engine cannot have: what a client saw of it.
+//! Replacing, scaling and killing members under writes, and the commands that S3 refuses.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +21,7 @@ use crate::suite::Scenario;
 
 const DEADLINE: Duration = Duration::from_secs(300);
 
-/// What a program of a service's containers says of its version, the same in all of them.
+/// The output of `program --version`, which must be the same in all of a service's members.
 ///
 /// # Errors
 /// One does not run, or they differ.
@@ -99,7 +99,7 @@ fn mariadb_replace(platform: &Platform) -> Result<Value> {
     let begin = Instant::now();
     let (fewest, beside) = while_replaced(platform, &leader)?;
     let took = begin.elapsed().as_secs_f64();
-    // The new one and who gives it the copy are not in step; without the old one, that would leave one.
+    // The joiner and its donor are not synced, so stopping the old member early would leave only one.
     ensure!(fewest >= 2 && beside, "{fewest} in step at least; the old one beside the new one: {beside}");
     let after = wait("the old one to be gone", DEADLINE, || {
         let after = mariadb::healthy(platform)?;
@@ -115,7 +115,7 @@ fn mariadb_replace(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Replaces a member; returns the fewest that were in step meanwhile, and whether the old one was so beside the new one.
+/// Replaces a member. Returns the minimum of ready members, and whether the old one was ready while the new one existed.
 fn while_replaced(platform: &Platform, old: &MemberView) -> Result<(usize, bool)> {
     let over = AtomicBool::new(false);
     thread::scope(|scope| {

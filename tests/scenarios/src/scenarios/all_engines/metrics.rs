@@ -1,5 +1,5 @@
-//! Exporters and relays beside members: they answer in the monitoring network and in no other, tell of the member that they are for,
-//! show no password, and whatever becomes of them, the members do not notice.
+//! Metrics exporters and relays. They must respond only in the monitoring network, describe the right member, reveal no
+//! password, and never affect the members.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -20,7 +20,7 @@ const SOON: Duration = Duration::from_secs(30);
 const WHOLE: Duration = Duration::from_secs(180);
 /// An application in the monitoring network, where Prometheus would be.
 const WATCHER: &str = "watcher";
-/// NATS beside the databases.
+/// The NATS service.
 const BUS: &str = "bus";
 /// It has no recipe, and names below `muster/` are not looked up on Docker Hub.
 const ABSENT_IMAGE: &str = "muster/nowhere:1";
@@ -32,7 +32,7 @@ const PASSWORD: &str = "/muster/password";
 /// Applications in other networks.
 const STRANGERS: [&str; 2] = ["dbclient", "outsider"];
 
-/// Engines that tell of themselves: how a line begins, and what else it has, that says that one is well.
+/// For each engine: the prefix and a label of the metric that is 1 when it is healthy.
 const WELL: [(&str, &str, &str); 7] = [
     ("postgres", "pg_up", ""),
     ("mariadb", "mysql_up", ""),
@@ -42,7 +42,7 @@ const WELL: [(&str, &str, &str); 7] = [
     ("etcd", "etcd_server_has_leader", ""),
     ("haproxy", "haproxy_backend_status{", "proxy=\"write\",state=\"UP\""),
 ];
-/// What Patroni, etcd and a relay's own server would do or tell on the ports whose one page is handed on.
+/// Requests to Patroni, etcd and the relay itself that a relay must refuse.
 const REFUSED: [&str; 7] = [
     "GET /config",
     "GET /patroni/@DATABASE@/1/config",
@@ -53,10 +53,10 @@ const REFUSED: [&str; 7] = [
     "POST /etcd/@DATABASE@-etcd/1",
 ];
 
-/// A service, and by engine whose members tell.
+/// A service, and its metrics sources as pairs of engine and service name.
 type Told = (String, Vec<(&'static str, String)>);
 
-/// PostgreSQL, MariaDB, Redis and NATS, first without, then with exporters, then without again: no member is started again.
+/// Enables and disables metrics for PostgreSQL, MariaDB, Redis and NATS. No member may restart.
 pub fn metrics(platform: &Platform) -> Result<Value> {
     let services = told(platform);
     let (database, logins) = (services[0].0.as_str(), &services[..3]);
@@ -98,7 +98,7 @@ pub fn metrics(platform: &Platform) -> Result<Value> {
     Ok(json!({ "series": series, "strangers": STRANGERS }))
 }
 
-/// The database first, then the others with a login, then those without.
+/// PostgreSQL comes first. The exporters of the first three have a password.
 fn told(platform: &Platform) -> [Told; 4] {
     let settings = &platform.settings;
     let of = |service: &str, engines: &[(&'static str, &str)]| {
@@ -114,7 +114,7 @@ fn told(platform: &Platform) -> [Told; 4] {
     ]
 }
 
-/// The platform of PostgreSQL's scenarios with three engines more, and a place to read from; `more` stands in each service.
+/// The PostgreSQL platform with three more engines and a scraping app. `more` is added to each engine's service.
 fn spec(platform: &Platform, more: &str) -> Result<String> {
     let settings = &platform.settings;
     let (mariadb, redis) = (&settings.mariadb, &settings.cache_service);
@@ -132,8 +132,8 @@ fn exporters(platform: &Platform, service: &str) -> Result<ServiceView> {
     platform.wait_healthy(&format!("{service}-metrics"), WHOLE)
 }
 
-/// Every target says from the watcher's place that what it tells of is well, and cannot be reached from the strangers', nor at
-/// an address in another network. The number of its series, by engine and slot.
+/// Checks that every target reports a healthy member to the watcher, and is otherwise unreachable. Returns the number of
+/// series by engine and slot.
 fn answers(platform: &Platform, (service, told): &Told) -> Result<BTreeMap<String, usize>> {
     let mut wanted = Vec::new();
     for (engine, of) in told {
@@ -169,7 +169,7 @@ fn answers(platform: &Platform, (service, told): &Told) -> Result<BTreeMap<Strin
     Ok(series)
 }
 
-/// A line says so, and it is of this member where the page names it.
+/// Whether the engine's health metric is 1. Patroni's must also name this member.
 fn is_well(text: &str, engine: &str, slot: &str) -> Result<bool> {
     let (_, begins, has) =
         WELL.iter().find(|(name, ..)| *name == engine).context("an engine that is not known")?;
@@ -180,7 +180,7 @@ fn is_well(text: &str, engine: &str, slot: &str) -> Result<bool> {
     }))
 }
 
-/// Nobody but the watcher reads an exporter or relay, and that one in its own network only.
+/// Checks that only the watcher can read an exporter or relay, and only in the monitoring network.
 fn closed(
     platform: &Platform,
     member: &MemberView,
@@ -188,7 +188,7 @@ fn closed(
 ) -> Result<()> {
     let own = member.addresses.get("monnet").context("not in the watcher's network")?;
     let (port, path) = ports.get(own).with_context(|| format!("{} is no target", member.slot))?;
-    // Side by side: whoever is refused has waited for seconds.
+    // In parallel, because each blocked request takes seconds to time out.
     thread::scope(|scope| {
         let mut running = Vec::new();
         for (network, address) in &member.addresses {
@@ -205,7 +205,7 @@ fn closed(
     })
 }
 
-/// Through its relays nobody tells the database's Patroni or etcd anything, nor learns more than the pages.
+/// Checks that a relay exposes nothing of Patroni or etcd except their metrics.
 fn nothing_else(platform: &Platform, database: &str) -> Result<()> {
     let relays = platform.wait_healthy(&format!("{database}-relay"), WHOLE)?;
     let address =
@@ -220,19 +220,18 @@ fn nothing_else(platform: &Platform, database: &str) -> Result<()> {
     Ok(())
 }
 
-/// A page as the first member of an application reads it.
+/// Fetches a page from inside an app's first member.
 pub fn page(platform: &Platform, client: &str, target: &str, path: &str) -> Result<String> {
     ask(platform, client, target, &format!("GET {path}"))
 }
 
-/// What is answered to a method and path, if that is a success. Not with `wget`: that of a static busybox ends with a
-/// segmentation fault.
+/// Sends a request, and returns the body of a 200 response. It uses `nc`, because a static busybox's `wget` segfaults.
 fn ask(platform: &Platform, client: &str, target: &str, request: &str) -> Result<String> {
     let client = platform.wait_healthy(client, WHOLE)?;
     let member = client.members.first().context("no client")?;
     let host = platform.testbed.host(member.host.as_str())?;
     let (address, port) = target.split_once(':').context("no port")?;
-    // Its end of the connection stays open while the exporter works.
+    // The sleep keeps the connection open until the exporter responds.
     let ask = format!(
         "(printf '{request} HTTP/1.0\\r\\nHost: any\\r\\n\\r\\n'; sleep 2) | nc -w 3 {address} {port}"
     );
@@ -254,13 +253,13 @@ fn beside(platform: &Platform, service: &str) -> Result<()> {
     })
 }
 
-/// What the engine says of the container shows no password.
+/// Checks that `docker inspect`, `logs` and `top` do not show an exporter's password.
 fn hidden(platform: &Platform, service: &str) -> Result<()> {
     for member in &exporters(platform, service)?.members {
         let host = platform.testbed.host(member.host.as_str())?;
         let inside = container(&host, member)?;
         let file = exec(&host, &["docker", "exec", &inside, "cat", PASSWORD])?;
-        // Some have more in that file than the password, which is its longest word.
+        // The file may contain other settings. The password is its longest word.
         let words = file.split(|c: char| !c.is_ascii_alphanumeric());
         let password = words.max_by_key(|word| word.len()).unwrap_or_default();
         ensure!(password.len() >= 16, "{} has no password", member.slot);
@@ -273,7 +272,7 @@ fn hidden(platform: &Platform, service: &str) -> Result<()> {
     Ok(())
 }
 
-/// Exporters whose image is nowhere: the members serve, the service is healthy, and nothing waits for an operator.
+/// Checks that a missing exporter image leaves the service healthy, and pauses no operation.
 fn without_image(platform: &Platform, service: &str, spec: &str) -> Result<()> {
     let path = platform.write_spec("spec.yaml", spec)?;
     let apply = platform.cli.run(&["--yes", "apply", "--timeout", "20s", &path.to_string_lossy()]);

@@ -1,4 +1,4 @@
-//! Galera's writer or a Redis master is cut off or stands still, and believes that it has its role while another member takes it.
+//! Split brain checks: Galera's writer or a Redis primary is partitioned or frozen while another member takes its role.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -55,11 +55,11 @@ pub const REDIS_PAUSED: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// By then an engine goes on without a host, on a busy machine, too.
+/// The deadline for a failover, even on a busy machine.
 const LATEST: Duration = Duration::from_secs(60);
-/// What `plan` says of the default `node_timeout`, and half a second for a master to look at its clock on a busy machine.
+/// The bound that `plan` states for the default `node_timeout`, plus half a second for a busy machine.
 const REDIS_ALONE_MS: u64 = 7_500 + 500;
-/// What two masters of one hash slot may acknowledge beside each other, to one witness each.
+/// The concurrent writes that two primaries of one hash slot may acknowledge, with one witness each.
 const REDIS_BESIDE: u64 = 2 * WRITES_PER_SECOND * REDIS_ALONE_MS / 1_000;
 
 #[derive(Clone, Copy)]
@@ -69,7 +69,7 @@ enum Away {
 }
 
 impl Away {
-    /// Keeps a host away until it is missed and a client elsewhere writes again. From when to when it was surely away.
+    /// Holds the fault until a client on another host writes again. Returns the period in which it was certainly active.
     fn keep(self, platform: &Platform, host: &Host, elsewhere: &Writer) -> Result<(u64, u64)> {
         let made = match self {
             Self::CutOff => platform.testbed.isolate(host),
@@ -92,7 +92,7 @@ impl Away {
         shown.map(|()| (from, to))
     }
 
-    /// One run. The old member may take writes for `alone_ms` of its absence, and so many beside the new one.
+    /// Runs the fault. The old primary may accept writes for `alone_ms`, and `beside_max` writes may be concurrent.
     fn show(
         self,
         platform: &Platform,
@@ -125,7 +125,7 @@ fn galera(platform: &Platform, away: Away) -> Result<Value> {
     with_losses(shown, writer, 0)
 }
 
-/// A writer that no proxy reaches has no clients, and would show nothing.
+/// Moves the writer role to a host with a proxy. Otherwise the isolated writer would have no clients to test it.
 fn write_beside_a_proxy(platform: &Platform) -> Result<()> {
     let service = mariadb::healthy(platform)?;
     let proxies = mariadb::proxies(platform)?;
@@ -152,7 +152,7 @@ fn shard(platform: &Platform, away: Away) -> Result<Value> {
     with_losses(shown, writer, LAST_WRITES)
 }
 
-/// The samples with what the client on another host was acknowledged, and has lost.
+/// Checks a writer's losses, and adds its counts to the samples.
 fn with_losses(mut samples: Value, writer: Writer, lost_max: u64) -> Result<Value> {
     let summary = writer.finish()?;
     judge_losses_within(lost_max, &summary, 200)?;

@@ -1,4 +1,4 @@
-//! All engines on one platform, two services of one kind among them: do they fit? And what every scenario on it needs.
+//! The platform with all engines, and the helpers that its scenarios share.
 
 use std::fs;
 use std::path::PathBuf;
@@ -55,7 +55,7 @@ const FIRST_PORT: u16 = 9_421;
 const VERSIONS: [(&str, &str, &str); 3] =
     [("postgres", "postgres", "17"), ("mariadb", "mariadbd", "11.8"), ("redis", "redis-server", "8.0")];
 
-/// The file: `MUSTER_SHOW_SPEC`, or the example with all engines.
+/// The spec in `MUSTER_SHOW_SPEC`, or else the example with all engines.
 pub fn spec(platform: &Platform) -> Result<String> {
     let example = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../deploy/examples/data-ha.yaml");
     let path = std::env::var_os("MUSTER_SHOW_SPEC").map_or_else(example, PathBuf::from);
@@ -66,14 +66,14 @@ pub fn spec(platform: &Platform) -> Result<String> {
     Ok(lines.join("\n") + "\n")
 }
 
-/// Brings the platform and its services up where they are not.
+/// Creates the platform and its services if necessary.
 pub fn prepare(platform: &Platform) -> Result<()> {
     platform.up()?;
     platform.apply(&spec(platform)?)?;
     wait_whole(platform).map(drop)
 }
 
-/// Every service healthy.
+/// Checks that every service is healthy.
 pub fn healthy(platform: &Platform) -> Result<PlatformView> {
     let status = platform.status()?;
     for service in &status.services {
@@ -89,19 +89,19 @@ pub fn healthy(platform: &Platform) -> Result<PlatformView> {
     Ok(status)
 }
 
-/// Everything healthy, nothing on its way.
+/// Checks that every service is healthy, and that no operation is running.
 pub fn whole(platform: &Platform) -> Result<PlatformView> {
     let status = healthy(platform)?;
     ensure!(status.operations.is_empty(), "operation {} runs", status.operations[0].id);
     Ok(status)
 }
 
-/// Waits until it is [`whole`].
+/// Waits until every service is healthy, and no operation is running.
 pub fn wait_whole(platform: &Platform) -> Result<PlatformView> {
     wait("everything healthy", WHOLE, || whole(platform))
 }
 
-/// The services that the file names.
+/// The services in the spec, without their child services.
 fn written(status: &PlatformView) -> impl Iterator<Item = &ServiceView> {
     status.services.iter().filter(|service| service.owner.is_none())
 }
@@ -131,7 +131,7 @@ pub fn start_writers(platform: &Platform, host: &Host) -> Result<Vec<(String, Wr
     Ok(all)
 }
 
-/// What was acknowledged, by service; nothing of it may be lost, but for the last writes of those that may lose them.
+/// Stops and verifies the writers, and returns their counts. Only services in `may_lose` may lose their last writes.
 pub fn end(writers: Vec<(String, Writer)>, may_lose: &[String]) -> Result<Value> {
     let mut acked = serde_json::Map::new();
     for (name, writer) in writers {

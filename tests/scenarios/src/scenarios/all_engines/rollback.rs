@@ -1,4 +1,4 @@
-//! Every engine is given an image that never becomes healthy, in one apply, and goes back to its old one by itself.
+//! One apply gives every engine an image that never becomes healthy, and each rolls back automatically.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -37,7 +37,7 @@ const IMAGES: [(&str, &str, &str); 4] = [
     ("s3", specs::S3_IMAGE, specs::S3_BROKEN),
 ];
 
-/// The file with all engines, with images of this choice and the wish to go back.
+/// The spec with all engines, the working or broken images, and `on_failure: rollback`.
 fn with_images(platform: &Platform, broken: bool) -> Result<String> {
     let mut lines = Vec::new();
     for line in spec(platform)?.lines() {

@@ -1,4 +1,4 @@
-//! Services of one member: nobody takes over from it, so that each fault is a pause, and none loses anything.
+//! Single-member services. They have no failover, so each fault interrupts writes, but none may lose one.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -13,7 +13,6 @@ use crate::specs;
 use crate::suite::Scenario;
 use crate::writer::{Writer, connections_of, judge_losses};
 
-/// On a platform of their own.
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "singles",
     what: "single-member MariaDB, Redis and S3 keep every acknowledged write through a kill, a restart and an update",
@@ -45,7 +44,7 @@ fn spec(platform: &Platform, images: [&str; 3]) -> String {
 const USUAL: [&str; 3] = [specs::MARIADB, specs::REDIS, specs::S3_IMAGE];
 const OTHER: [&str; 3] = [specs::MARIADB_BEFORE, specs::REDIS_NEXT, specs::S3_NEXT];
 
-/// The services, healthy; others on the platform are taken down first.
+/// Creates the services, and waits until they are healthy. A platform with other services is destroyed first.
 ///
 /// # Errors
 /// They do not come up.

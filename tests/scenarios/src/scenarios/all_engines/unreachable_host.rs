@@ -1,5 +1,5 @@
-//! Silence on a platform with every engine: a host that goes dark, an agent that is away, and a host that comes back late,
-//! when its members were replaced and nobody tells it so.
+//! Unreachable hosts on a platform with every engine: a partition, a stopped agent, and a host that returns with a stale
+//! plan after its members were replaced.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -51,34 +51,34 @@ pub const LATE: Scenario = Scenario {
 };
 
 const DOWN: Duration = Duration::from_secs(60);
-/// Longer than any engine needs to go on without the host.
+/// Longer than any engine's failover.
 const DARKNESS: Duration = Duration::from_secs(45);
 const BACK: Duration = Duration::from_secs(120);
 const AWAY: Duration = Duration::from_secs(60);
-/// Time in which an old member could do harm.
+/// How long the replaced members run with their stale plan.
 const UNTOLD: Duration = Duration::from_secs(45);
 const REPLACED: Duration = Duration::from_secs(420);
 const BEFORE: Duration = Duration::from_secs(5);
-/// Longest pause of a client while only an agent is away: no election of any engine is as short.
+/// The longest write gap while only an agent is stopped. Any failover would take longer.
 const STEADY_MS: u64 = 2_000;
-/// Longest pause while old members start beside the new ones.
+/// The longest write gap while the replaced members run.
 const UNHARMED_MS: u64 = 5_000;
 
-/// Roles that take writes, by slot.
+/// The slots of all primaries.
 fn leading(status: &PlatformView) -> Vec<String> {
     let members = status.services.iter().flat_map(|service| &service.members);
     let leads = members.filter(|m| matches!(m.role.as_deref(), Some("leader" | "master")));
     leads.map(|member| member.slot.to_string()).collect()
 }
 
-/// Longest time between two acknowledged writes since then, and when it ended.
+/// The longest gap between two acknowledged writes that ended after `since`, and its end.
 pub(crate) fn longest_since(writer: &Writer, since: u64) -> Result<(u64, u64)> {
     let all = writer.acknowledged()?;
     let pairs = all.windows(2).filter(|pair| pair[1] > since);
     pairs.map(|pair| (pair[1] - pair[0], pair[1])).max().context("nothing was written")
 }
 
-/// Of the hosts without the leading coordinator and without the clients, the one on which the fewest members lead.
+/// The host with the fewest primaries, other than the client's and the leading coordinator's.
 fn quietest(platform: &Platform, client: &Host) -> Result<Host> {
     let (status, coordinator) = (platform.status()?, platform.leading_coordinator()?);
     let slots = leading(&status);
@@ -114,14 +114,14 @@ fn dark(platform: &Platform) -> Result<Value> {
         samples[name] = json!({ "pause_ms": pause, "after_down_ms": until.saturating_sub(down) });
     }
     samples["s3_after_down_ms"] = samples[platform_s3(platform)?]["after_down_ms"].clone();
-    // Writers at full speed leave S3 no time to compare all objects.
+    // Do not wait for operations yet: S3's heal cannot catch up with running writers.
     wait("every service healthy", BACK, || healthy(platform))?;
     samples["writes"] = end(writers, &bounded)?;
     wait_whole(platform)?;
     Ok(samples)
 }
 
-/// Idle connections between members of each service, its proxies too, to the host that is about to go dark.
+/// Opens an idle connection from `near` to `lost` within each database and proxy service that is on both.
 fn idle_to(status: &PlatformView, near: &Host, lost: &Host) -> Result<Vec<(String, Idle)>> {
     let kind = |name: &Name| status.services.iter().find(|s| s.name == *name).map(|s| s.kind.as_str());
     let mut all = Vec::new();
@@ -138,7 +138,7 @@ fn idle_to(status: &PlatformView, near: &Host, lost: &Host) -> Result<Vec<(Strin
         let on = |host: &Host| service.members.iter().find(|m| m.ready && m.host.as_str() == host.name());
         let serves = service.owner.is_none() || proxy;
         let (Some(from), Some(to)) = (on(near), on(lost).filter(|_| serves)) else { continue };
-        // Proxies may be in a network for browsers, too.
+        // Use the owner's network, because a proxy may be in a second one.
         let owner =
             status.services.iter().find(|s| s.name == *service.owner.as_ref().unwrap_or(&service.name));
         let network = owner.and_then(|owner| owner.members.first()?.addresses.keys().next());
@@ -159,7 +159,7 @@ fn idle_to(status: &PlatformView, near: &Host, lost: &Host) -> Result<Vec<(Strin
     Ok(all)
 }
 
-/// How long after *down* each of them was over. The network alone would have told nobody for minutes.
+/// Checks how soon each connection was reset after the host was marked down. TCP alone would take minutes.
 fn resets(idle: &[(String, Idle)], down: u64) -> Result<Value> {
     let mut found = Map::new();
     for (name, idle) in idle {
@@ -172,14 +172,14 @@ fn resets(idle: &[(String, Idle)], down: u64) -> Result<Value> {
     Ok(Value::Object(found))
 }
 
-/// The S3 service of the file.
+/// The name of the S3 service.
 fn platform_s3(platform: &Platform) -> Result<String> {
     let status = platform.status()?;
     let found = status.services.iter().find(|service| service.kind.as_str() == "s3");
     Ok(found.context("the file has no S3 service")?.name.to_string())
 }
 
-/// Start times of all containers but the proxies': as soon as its host is down, one has a place elsewhere, and leaves its old one.
+/// The start times of all containers except proxies, which move as soon as their host is marked down.
 fn databases(status: &PlatformView, hosts: &[Host]) -> Result<Starts> {
     let proxies = status.services.iter().filter(|service| service.kind.as_str() == "haproxy");
     let names: Vec<String> = proxies.map(|service| format!("-{}-", service.name)).collect();
@@ -190,7 +190,7 @@ fn databases(status: &PlatformView, hosts: &[Host]) -> Result<Starts> {
     Ok(starts)
 }
 
-/// Databases and their hosts do not notice that an agent is away.
+/// A stopped agent must not affect the databases on its host.
 fn silent(platform: &Platform) -> Result<Value> {
     let status = wait_whole(platform)?;
     let roles = leading(&status);
@@ -230,7 +230,7 @@ fn silent(platform: &Platform) -> Result<Value> {
     Ok(json!({ "down_after_ms": down - stopped, "pause_ms": pauses, "roles": roles, "writes": writes }))
 }
 
-/// The file, with lost members replaced after a moment.
+/// The spec with `replace_after: 15s` in every service.
 fn impatient(platform: &Platform) -> Result<String> {
     let lines = spec(platform)?;
     let more = |line: &str| {
@@ -273,7 +273,7 @@ fn on(status: &PlatformView, host: &Host) -> BTreeMap<String, Vec<String>> {
     found
 }
 
-/// No service waits for this host any more.
+/// Checks that all services are healthy, and that only retiring members remain on this host.
 fn elsewhere(platform: &Platform, lost: &Host) -> Result<()> {
     let status = whole(platform)?;
     let members = status.services.iter().flat_map(|service| &service.members);
@@ -282,7 +282,7 @@ fn elsewhere(platform: &Platform, lost: &Host) -> Result<()> {
     Ok(())
 }
 
-/// The host boots with its old plan while no coordinator answers: the longest pause of each client.
+/// Boots the host with its stale plan while all coordinators are stopped. Returns each writer's longest gap.
 fn untold(platform: &Platform, lost: &Host, writers: &[(String, Writer)]) -> Result<Value> {
     for other in platform.hosts()?.iter().filter(|other| other.name() != lost.name()) {
         other.unit_stop("muster-coordinator")?;

@@ -1,4 +1,4 @@
-//! Images brought to hosts without a registry, and those that nobody needs taken away.
+//! Pushing images to hosts without a registry, and removing unused ones.
 
 use std::fs;
 use std::path::PathBuf;
@@ -60,14 +60,14 @@ pub const SCENARIOS: &[Scenario] = &[
 
 const SOON: Duration = Duration::from_secs(60);
 const BASE: &str = "muster/busybox:1.35";
-/// Bytes that no compression makes smaller.
+/// The size of the incompressible layer.
 const LAYER_MIB: u64 = 150;
 
 pub fn prepare(platform: &Platform) -> Result<()> {
     platform.up()
 }
 
-/// An image of this name on one host, with a layer of so many MiB, as a file on the machine.
+/// Builds an image with a random layer of `mib` MiB on a host, and moves it into a local archive.
 fn archive(platform: &Platform, host: &Host, name: &str, mib: u64) -> Result<PathBuf> {
     let long = Duration::from_secs(120);
     let script = format!("dd if=/dev/urandom of=/bulk bs=1M count={mib} 2>/dev/null");
@@ -76,7 +76,7 @@ fn archive(platform: &Platform, host: &Host, name: &str, mib: u64) -> Result<Pat
         &["run", "--name", "image-maker", "--network", "none", "--user", "0:0", BASE, "sh", "-c", &script],
         long,
     )?;
-    // What a commit takes over from the base would make it the base to others: its label.
+    // Clear the inherited label, which would identify it as the base image.
     host.docker(&["commit", "--change", "LABEL muster.image=", "image-maker", name], long)?;
     host.docker(&["rm", "image-maker"], long)?;
     let path = platform.testbed.config().dir.join("image.tar");
@@ -86,7 +86,7 @@ fn archive(platform: &Platform, host: &Host, name: &str, mib: u64) -> Result<Pat
     Ok(path)
 }
 
-/// Some host's silence during a push, as the coordinators saw it.
+/// The `host-went-down` events after this log index.
 fn missed_beats(platform: &Platform, from: u64) -> Result<Vec<String>> {
     let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "500"])?;
     let silent = |event: &EventView| event.code == "host-went-down";
@@ -143,17 +143,17 @@ fn push(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// Bytes that a program of a host has in memory.
+/// The resident memory of a unit's process, in bytes.
 pub fn resident(host: &Host, program: &str) -> Result<u64> {
     let pid = host.unit_status(program)?.pid.context("it does not run")?;
-    // Its number is that of the host's own numbering.
+    // The PID belongs to the host's PID namespace.
     let status = exec(host, &["cat", &format!("/proc/{pid}/status")])?;
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).context("no VmRSS")?;
     let kib = line.split_whitespace().nth(1).context("no number")?;
     Ok(kib.parse::<u64>()? << 10)
 }
 
-/// Kills the command in the middle of its upload; bytes that the coordinator has then.
+/// Kills a push during its upload, and returns the bytes that the coordinator has kept.
 fn interrupted(platform: &Platform, file: &str) -> Result<u64> {
     let leader = platform.leading_coordinator()?;
     let mut command = platform.cli.command(&["image", "push", file]);
@@ -172,7 +172,7 @@ fn interrupted(platform: &Platform, file: &str) -> Result<u64> {
     Ok(kept)
 }
 
-/// The second push said after how many MiB it went on: not before what the coordinator had.
+/// Checks that the second push resumed after the bytes that the coordinator had.
 fn went_on(said: &str, had: u64) -> Result<()> {
     let (_, rest) = said.split_once("resuming after ").with_context(|| format!("begun anew: {said}"))?;
     let mib: u64 = rest.split(' ').next().unwrap_or_default().parse().with_context(|| said.to_owned())?;
@@ -180,20 +180,20 @@ fn went_on(said: &str, had: u64) -> Result<()> {
     Ok(())
 }
 
-/// Bytes of archives in the directory of a program on its host.
+/// The bytes of partial archives in an agent's or coordinator's directory.
 fn spooled(host: &Host, program: &str) -> Result<u64> {
     let script = format!("cat /var/lib/muster/{program}/images/*.part 2>/dev/null | wc -c");
     Ok(exec(host, &["sh", "-c", &script])?.trim().parse()?)
 }
 
-/// The same again: everybody has it.
+/// Checks that a repeated push finds the image on every host.
 fn again(platform: &Platform, file: &str) -> Result<()> {
     let view: PushView = platform.cli.json(&["image", "push", file])?;
     ensure!(view.hosts.iter().all(|host| host.state == PushState::Had), "{view:?}");
     Ok(())
 }
 
-/// An application runs from it on every host, and `image ls` says so.
+/// Checks that an app runs from the image, and that `image ls` lists it as needed.
 fn runs_from_it(platform: &Platform, name: &str) -> Result<()> {
     let settings = &platform.settings;
     let count = u32::try_from(platform.hosts()?.len())?;
@@ -211,7 +211,7 @@ fn runs_from_it(platform: &Platform, name: &str) -> Result<()> {
     })
 }
 
-/// Archives are gone from every directory of ours.
+/// Waits until all agents and coordinators have deleted the archive.
 fn nothing_left(hosts: &[Host]) -> Result<()> {
     wait("archives gone", SOON, || {
         for host in hosts {
@@ -224,7 +224,7 @@ fn nothing_left(hosts: &[Host]) -> Result<()> {
     })
 }
 
-/// What is wrong is refused before anything is sent.
+/// Checks that an invalid archive and one for another architecture are refused.
 fn refusals(platform: &Platform) -> Result<()> {
     let path = platform.testbed.config().dir.join("no-image.tar");
     fs::write(&path, [0x1f; 4096])?;
@@ -293,7 +293,7 @@ fn gc(platform: &Platform) -> Result<Value> {
     let events = platform.cli.run(&["events", "--tail", "100"])?;
     let told =
         events.lines().find(|line| line.contains("images-removed")).context("no event")?.trim().to_owned();
-    // Back to the second: its image is there.
+    // Return to the second revision, whose image must still be there.
     let app = specs::app(settings, count, &names[1]).replace(BASE, &names[1]);
     platform.apply(&specs::platform(settings, &[app]))?;
     platform.wait_healthy(settings.app.as_str(), SOON)?;

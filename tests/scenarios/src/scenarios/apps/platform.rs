@@ -1,4 +1,4 @@
-//! An application on every host and no database: enough for what is about hosts and containers.
+//! A platform with one app and no database, for scenarios about hosts and containers.
 
 use std::time::Duration;
 
@@ -16,14 +16,14 @@ pub const SCENARIOS: &[Scenario] = &[
 
 const SOON: Duration = Duration::from_secs(60);
 
-/// The file; more services can follow it.
+/// The spec, to which more services can be appended.
 pub fn spec(platform: &Platform) -> Result<String> {
     let hosts = u32::try_from(platform.hosts()?.len())?;
     let settings = &platform.settings;
     Ok(specs::platform(settings, &[specs::app(settings, hosts, "everywhere")]))
 }
 
-/// Brings both up where they are not.
+/// Creates the platform and the app if necessary.
 pub fn prepare(platform: &Platform) -> Result<()> {
     platform.up()?;
     platform.apply(&spec(platform)?)?;

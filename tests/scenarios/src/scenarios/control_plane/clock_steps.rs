@@ -1,4 +1,4 @@
-//! The wall clock of one program is set while it runs, by an hour and by ten years: nothing of it may stay.
+//! Steps the wall clock of a running coordinator and agent by an hour and by ten years. No effect may persist.
 
 use std::fs;
 use std::thread::sleep;
@@ -32,18 +32,18 @@ pub const STEPS: Scenario = Scenario {
 
 const HOUR_S: i64 = 3_600;
 const TEN_YEARS_S: i64 = 3_652 * 24 * HOUR_S;
-/// How wrong a clock is, one after the other.
+/// The offsets, in the order in which they are applied.
 const OFFSETS_S: [i64; 4] = [HOUR_S, -HOUR_S, TEN_YEARS_S, -TEN_YEARS_S];
-/// How long each lasts: longer than any part of either program sleeps between two looks at the clock.
+/// How long each offset lasts, so that the process reads its clock meanwhile.
 const HELD: Duration = Duration::from_millis(2_500);
-/// Two readings of one clock, on a busy machine, are no further apart.
+/// The tolerance between two readings of a clock on a busy machine.
 const SAME_S: u64 = 60;
 const SOON: Duration = Duration::from_secs(30);
 
-/// A program whose clock can be set.
+/// A daemon whose clock can be set.
 struct Program {
     unit: &'static str,
-    /// What it reads when it starts.
+    /// Its environment file.
     environment: &'static str,
 }
 
@@ -56,7 +56,7 @@ fn clock_steps(platform: &Platform) -> Result<Value> {
     let (_, primary) = platform.leader(name)?;
     let (running, members) = (databases(platform)?, members(platform)?);
     let shown = restart(platform, &primary, Program::loosen).and_then(|()| under_writes(platform, &primary));
-    // Everybody dials anew, and shows the certificate that it has stored.
+    // The restart also proves that the stored certificates are still accepted.
     let usual = restart(platform, &primary, Program::fasten);
     let samples = shown?;
     usual?;
@@ -72,7 +72,7 @@ fn members(platform: &Platform) -> Result<Vec<String>> {
     Ok(service.members.iter().map(|member| member.member.to_string()).collect())
 }
 
-/// The agent of this host and all coordinators, since any of them may lead afterwards; the one that leads is the last.
+/// Reconfigures and restarts this host's agent and all coordinators, since any may become the leader. The leader is last.
 fn restart(platform: &Platform, primary: &Host, change: fn(&Program, &Host) -> Result<()>) -> Result<()> {
     let mut coordinators = three(platform)?;
     change(&AGENT, primary)?;
@@ -87,7 +87,7 @@ fn restart(platform: &Platform, primary: &Host, change: fn(&Program, &Host) -> R
     wait_well(platform)
 }
 
-/// All is judged before anything is started again: nobody restarts a program after its clock was put right.
+/// Runs all checks before any restart, because in production nothing restarts after a clock is corrected.
 fn under_writes(platform: &Platform, primary: &Host) -> Result<Value> {
     let witnesses = Witnesses::of_postgres(platform, None)?;
     let (leader, begin) = (platform.leading_coordinator()?, now_ms());
@@ -104,7 +104,7 @@ fn under_writes(platform: &Platform, primary: &Host) -> Result<Value> {
     }))
 }
 
-/// Each step, and back; whether a change was taken at each. One that is taken is stamped by the leader.
+/// Applies each offset, and then none. Returns for each whether the leader accepted, and so timestamped, a change.
 fn stepped(platform: &Platform, program: &Program, host: &Host) -> Result<Vec<bool>> {
     let before = program.lines_ahead(host)?;
     let step = |offset_s: &i64| {
@@ -123,7 +123,8 @@ fn stepped(platform: &Platform, program: &Program, host: &Host) -> Result<Vec<bo
     taken
 }
 
-/// What depends on the time works; by how many seconds the platform's own is ahead. It never goes back.
+/// Checks that new tokens and certificates work. Returns the seconds by which the platform's time, which never decreases, is
+/// ahead.
 fn as_before(platform: &Platform, host: &Host) -> Result<u64> {
     let joined = join(platform, host, &token(platform, "host", "15m")?).context("a new token")?;
     platform.cli.run(&["--yes", "host", "remove", &joined])?;
@@ -146,12 +147,12 @@ fn new_operator(platform: &Platform) -> Result<()> {
 }
 
 impl Program {
-    /// Says by how much its clock is wrong, and is read whenever it looks at that.
+    /// The file with its clock offset, which faketime reads on every call.
     fn offset_file(&self) -> String {
         format!("{}.clock", self.environment)
     }
 
-    /// From its next start on its clock can be set.
+    /// Enables faketime from its next start on.
     fn loosen(&self, host: &Host) -> Result<()> {
         let (file, environment) = (self.offset_file(), self.environment);
         let mut settings = faketime(host)?.context("this needs the package faketime")?;
@@ -161,14 +162,14 @@ impl Program {
         exec(host, &["sh", "-ec", &script]).map(drop)
     }
 
-    /// From its next start on it has the machine's clock; without the file it has that at once.
+    /// Disables faketime from its next start on, and removes the offset at once.
     fn fasten(&self, host: &Host) -> Result<()> {
         let (file, environment) = (self.offset_file(), self.environment);
         let script = format!("touch {environment}; sed -i /fake/Id {environment}; rm -f {file}");
         exec(host, &["sh", "-ec", &script]).map(drop)
     }
 
-    /// Sets it, and reads it with the environment of the running process.
+    /// Sets the offset, and verifies it with the running process's environment.
     fn set(&self, host: &Host, offset_s: i64) -> Result<()> {
         let (file, unit) = (self.offset_file(), self.unit);
         let process = host.unit_status(unit)?.pid.with_context(|| format!("{unit} does not run"))?;
@@ -185,7 +186,7 @@ impl Program {
         Ok(())
     }
 
-    /// Its own word that it saw a step: lines of its log with the date in ten years.
+    /// Counts its log lines that are dated ten years ahead, which prove that it saw the step.
     fn lines_ahead(&self, host: &Host) -> Result<usize> {
         let then = OffsetDateTime::from_unix_timestamp(i64::try_from(now_ms() / 1_000)? + TEN_YEARS_S)?;
         said(host, self.unit, &format!("{}-{:02}-", then.year(), u8::from(then.month())))

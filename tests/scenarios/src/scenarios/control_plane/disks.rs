@@ -1,4 +1,4 @@
-//! The disk of a coordinator: slow, failing, full, and with a wrong bit.
+//! A coordinator with a slow, failing, full or corrupt disk.
 
 use std::fs;
 use std::ops::Range;
@@ -37,24 +37,24 @@ pub const DISK: Scenario = Scenario {
 };
 
 const SOON: Duration = Duration::from_secs(30);
-/// How long syncs are slow, in seconds: longer than the slowest one.
+/// The seconds for which syncs are delayed, longer than the longest delay.
 const SLOW_FOR: &str = "8";
-/// The thread that writes the log. Only it is traced: all others keep their speed.
+/// The thread that writes the log. Only it is traced, so that the others are not slowed.
 const LOG_THREAD: &str = "raft-log";
 
-/// Room for some segments of the log, and for snapshots.
+/// Enough for a few log segments and snapshots.
 const SMALL_DISK: &str = "size=96m,mode=700";
 const FILLER: &str = "/var/lib/muster/coordinator/filler";
-/// Where a coordinator's directory is while it is not in its place.
+/// A temporary location for the coordinator's directory.
 const ASIDE: &str = "/var/lib/muster/coordinator.aside";
-/// Bytes of a comment that makes a spec large; none may be much larger.
+/// The bytes of a comment that pads a spec to nearly its size limit.
 const PADDING: usize = 200 << 10;
-/// So many of these are several times what a log has allocated ahead.
+/// This many padded specs are several times the log's preallocated space.
 const SPECS_MAX: usize = 300;
 /// The error code of a change that does not fit on the leader's disk.
 const NO_ROOM: &str = "resource-exhausted";
 
-/// Of a segment of the log: its header, the head of a frame, and what a frame is padded to.
+/// The sizes of a log segment's header and a frame's header, and the alignment of frames.
 const HEADER: usize = 64;
 const FRAME_HEAD: usize = 16;
 const ALIGN: usize = 8;
@@ -70,8 +70,8 @@ fn process(host: &Host) -> Result<i32> {
     host.unit_status(UNIT)?.pid.with_context(|| format!("no coordinator runs on {}", host.name()))
 }
 
-/// Does this to the syncs of a coordinator's log, for so many seconds or until its writer ends. Each of them as a line,
-/// with its file.
+/// Injects a fault into the log's syncs with strace, until the timeout or the thread's exit. Returns the trace, with file
+/// names.
 fn tamper(host: &Host, how: &str, seconds: &str) -> Result<String> {
     let script = format!(
         "thread=$(grep -lx {LOG_THREAD} /proc/{}/task/*/comm | cut -d/ -f5); \
@@ -108,7 +108,7 @@ fn failed(platform: &Platform, operator: &Operator) -> Result<Value> {
         ensure!(host.unit_status(UNIT)?.pid != Some(before), "it runs on after a sync of {file} failed");
         Ok(())
     })?;
-    // Its unit starts it again at once, and the others are to go on without it.
+    // Prevent the unit's restart, to check that the others continue without it.
     host.unit_stop(UNIT)?;
     let said = last_words(&host, known)?;
     ensure!(said.contains(file) && said.contains("Input/output error"), "of {file} it said: {said}");
@@ -118,7 +118,7 @@ fn failed(platform: &Platform, operator: &Operator) -> Result<Value> {
     Ok(json!({ "said": said, "gap_ms": operator.longest_gap(begin).as_millis() }))
 }
 
-/// What a coordinator ended with, behind so many bytes of its output.
+/// A coordinator's fatal error message, after the first `known` bytes of its output.
 fn last_words(host: &Host, known: usize) -> Result<String> {
     let all = fs::read(host.log_file(UNIT))?;
     let new = String::from_utf8_lossy(all.get(known..).unwrap_or_default());
@@ -126,7 +126,7 @@ fn last_words(host: &Host, known: usize) -> Result<String> {
     Ok(line.with_context(|| format!("it gave no reason: {new}"))?.to_owned())
 }
 
-/// Waits until three vote, and each has what the log holds now.
+/// Waits until three voters have the current end of the log.
 fn caught_up(platform: &Platform) -> Result<()> {
     let last = all_vote(platform, 3)?.last_log;
     wait(&format!("entry {last} on all coordinators"), SOON, || {
@@ -138,14 +138,14 @@ fn caught_up(platform: &Platform) -> Result<()> {
 
 fn disk(platform: &Platform) -> Result<Value> {
     under_writes(platform, |hosts, operator| {
-        // For all, since one that is stopped for it does not lead afterwards.
+        // All get a small disk, because the restart for it moves the leadership.
         let small = format!("mv {DIR} {ASIDE}; mkdir {DIR}; mount -t tmpfs -o {SMALL_DISK} tmpfs {DIR}");
         one_by_one(platform, hosts, &format!("{small}; cp -a {ASIDE}/. {DIR}; rm -r {ASIDE}"))?;
         let full = operator.goes_on().and_then(|()| full(platform, operator));
         let usual = format!("rm -f {FILLER}; cp -a {DIR} {ASIDE}; umount {DIR}; mv -T {ASIDE} {DIR}");
         let back = one_by_one(platform, hosts, &usual);
         let full = full.and_then(|samples| back.map(|()| samples))?;
-        // Never the first one: joiners are sent to it.
+        // Not the first one, through which coordinators join.
         let flipped = flipped(platform, &hosts[1 + by_chance(2)], operator)?;
         Ok(json!({ "full": full, "flipped": flipped }))
     })
@@ -168,7 +168,7 @@ fn full(platform: &Platform, operator: &Operator) -> Result<Value> {
     let applied = use_up(platform, &host, &spec)?;
     let refused = wait("a small change refused, too", SOON, || {
         let refused = operator.is_refused();
-        // After a minute it gives way to one with room.
+        // After a minute it transfers the leadership to a coordinator with free space.
         if leading(platform)?.name() != host.name() {
             return operator.goes_on().map(|()| None);
         }
@@ -187,19 +187,19 @@ fn full(platform: &Platform, operator: &Operator) -> Result<Value> {
     )
 }
 
-/// Nothing is waited for: no service changes.
+/// Applies a spec without waiting, since no service changes.
 fn apply(platform: &Platform, yaml: &str) -> Result<()> {
     let path = platform.write_spec("large.yaml", yaml)?;
     platform.cli.json::<Value>(&["--yes", "apply", "--detach", &path.to_string_lossy()]).map(drop)
 }
 
-/// Keeps a disk full, and uses up what the log there has allocated ahead: with large specs, then with smaller ones.
-/// How many were taken until none fitted, or another coordinator led.
+/// Keeps the disk full, and exhausts the log's preallocated space with ever smaller specs. Returns how many were accepted
+/// before none fitted or the leader changed.
 fn use_up(platform: &Platform, host: &Host, spec: &str) -> Result<usize> {
     let fill = format!("cat /dev/zero >> {FILLER}; df -B1 --output=avail {DIR} | tail -1");
     let (mut padding, mut applied) = (PADDING, 0);
     while applied < SPECS_MAX {
-        // Again and again: old segments and snapshots go.
+        // Refill regularly, because old segments and snapshots are deleted.
         if applied % 10 == 0 {
             wait("a disk without a free byte", SOON, || {
                 let free = exec(host, &["sh", "-c", &fill])?;
@@ -220,7 +220,7 @@ fn use_up(platform: &Platform, host: &Host, spec: &str) -> Result<usize> {
     bail!("{applied} large specs were acknowledged on a full disk")
 }
 
-/// Damages the log of a stopped coordinator, and does what it says then.
+/// Corrupts a stopped coordinator's log, and follows the advice in its error message.
 fn flipped(platform: &Platform, host: &Host, operator: &Operator) -> Result<Value> {
     host.unit_stop(UNIT)?;
     let (file, frame, at) = flip(host)?;
@@ -241,8 +241,8 @@ fn flipped(platform: &Platform, host: &Host, operator: &Operator) -> Result<Valu
     Ok(json!({ "file": file, "byte": at, "frame": frame, "three_vote_after_s": whole }))
 }
 
-/// Flips one bit of any frame but the last of its segment, which could be an unfinished write. The file, the frame's
-/// offset and the byte's.
+/// Flips a bit in a random frame, but not a segment's last, which would pass for a torn write. Returns the file, and the
+/// offsets of the frame and the byte.
 fn flip(host: &Host) -> Result<(String, usize, usize)> {
     let root = format!("/proc/{}/root", host.pid().context("the host is off")?);
     let listed = exec(host, &["find", &format!("{DIR}/log"), "-name", "log-*.seg"])?;
@@ -260,7 +260,7 @@ fn flip(host: &Host) -> Result<(String, usize, usize)> {
     Ok(((*file).to_owned(), frame.start, at))
 }
 
-/// Where the frames of a segment are, without their padding: nothing reads that.
+/// The byte ranges of a segment's frames, without the padding, which is never read.
 fn frames(segment: &[u8]) -> Vec<Range<usize>> {
     let at = |start: usize| {
         let length = u32::from_le_bytes(segment.get(start + 4..start + 8)?.try_into().ok()?);

@@ -1,4 +1,4 @@
-//! Coordinators that die while an operator makes changes all the time, and a whole host that stands still.
+//! Kills coordinators during continuous changes, and freezes the primary's host.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -38,18 +38,18 @@ pub const PAUSED: Scenario = Scenario {
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// Between an answer and the operator's next change.
+/// The pause between the operator's changes.
 const BETWEEN: Duration = Duration::from_millis(20);
-/// So many changes in a row are no luck.
+/// The number of acknowledged changes that proves recovery.
 const ENOUGH: usize = 10;
-/// Longest time until a change is refused: `muster` tries for ten seconds, and each try may take as long.
+/// The deadline for a refusal. The CLI retries for ten seconds, and each try may take as long.
 const REFUSED: Duration = Duration::from_secs(40);
-/// By then an answer has come that was on its way when its coordinator died.
+/// The time in which a response from before a kill may still arrive.
 pub(crate) const ON_ITS_WAY: Duration = Duration::from_secs(2);
 
-/// How long the host stands still: the last is longer than PostgreSQL's lock lasts without its holder.
+/// The lengths of the freezes. The last outlasts PostgreSQL's leader lock.
 const PAUSES: [Duration; 3] = [BLIP, Duration::from_secs(10), Duration::from_secs(30)];
-/// Shorter than the silence after which a host is *down*: it moves nothing.
+/// Shorter than the detection timeout, so it must cause no failover.
 const BLIP: Duration = Duration::from_secs(2);
 
 fn coordinators_killed(platform: &Platform) -> Result<Value> {
@@ -58,8 +58,8 @@ fn coordinators_killed(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Trouble for coordinators while an operator makes changes: each acknowledged one is there once afterwards, and what
-/// runs has not noticed. The trouble's samples, and how many changes that were.
+/// Runs a coordinator fault during continuous changes. Each acknowledged change must be applied exactly once, and no
+/// container may restart. Returns the fault's samples, and the number of changes.
 pub(crate) fn under_changes(
     platform: &Platform,
     trouble: impl FnOnce(&[Host; 3], &Operator) -> Result<Value>,
@@ -74,7 +74,7 @@ pub(crate) fn under_changes(
     let shown = thread::scope(|scope| {
         scope.spawn(|| operator.work(platform, &hosts[0]));
         let shown = trouble(&hosts, &operator);
-        // Whatever came of it.
+        // Clean up even after a failure.
         let started = platform.start_coordinators();
         operator.stops.store(true, Ordering::Relaxed);
         shown.and_then(|samples| started.map(|()| samples))
@@ -89,7 +89,7 @@ pub(crate) fn under_changes(
     Ok((samples, acked))
 }
 
-/// The longest time without an acknowledged change for each kind of death.
+/// Kills the leader, a follower, two and all coordinators, and returns the longest gap in changes for each.
 fn deaths(platform: &Platform, hosts: &[Host; 3], operator: &Operator) -> Result<Value> {
     let begin = Instant::now();
     operator.goes_on()?;
@@ -114,8 +114,8 @@ pub(crate) fn leading(platform: &Platform) -> Result<Host> {
     wait("who leads", SOON, || platform.leading_coordinator())
 }
 
-/// Kills these coordinators at once, and starts them again after `meanwhile`. All three are there when it returns; says
-/// how long no change was acknowledged, in milliseconds.
+/// Kills these coordinators, restarts them after `meanwhile`, and waits for three voters. Returns the longest gap between
+/// acknowledged changes, in milliseconds.
 fn killed(
     platform: &Platform,
     hosts: &[Host],
@@ -133,15 +133,15 @@ fn killed(
     Ok(u64::try_from(operator.longest_gap(begin).as_millis())?)
 }
 
-/// A change that was asked for.
+/// A requested change.
 struct Asked {
-    /// When its answer came.
+    /// When its response arrived.
     at: Instant,
-    /// Where it is in the log; an error = it was not acknowledged.
+    /// Its log index, or an error if it was not acknowledged.
     index: Result<u64>,
 }
 
-/// An operator who makes one change after the other.
+/// A client that makes changes continuously.
 #[derive(Default)]
 pub(crate) struct Operator {
     asked: Mutex<Vec<Asked>>,
@@ -149,8 +149,7 @@ pub(crate) struct Operator {
 }
 
 impl Operator {
-    /// Lets a host take members that takes them already: agreed on like any change, and all that it leaves is a line
-    /// in the audit log.
+    /// Repeatedly uncordons an open host. That is committed like any change, but leaves only an audit entry.
     fn work(&self, platform: &Platform, host: &Host) {
         while !self.stops.load(Ordering::Relaxed) {
             let answer: Result<Value> = platform.cli.json(&["host", "uncordon", host.name()]);
@@ -179,7 +178,7 @@ impl Operator {
         last.map(|why| error_code(why).map_or_else(|| format!("{why:#}"), str::to_owned))
     }
 
-    /// Waits until changes are acknowledged one after the other.
+    /// Waits until `ENOUGH` new changes are acknowledged.
     pub(crate) fn goes_on(&self) -> Result<()> {
         let since = Instant::now();
         wait("acknowledged changes", SOON, || {
@@ -189,7 +188,7 @@ impl Operator {
         })
     }
 
-    /// Waits for the next answer of a coordinator that can agree on nothing: it must be a refusal.
+    /// Checks that the next change is refused.
     pub(crate) fn is_refused(&self) -> Result<()> {
         let since = Instant::now() + ON_ITS_WAY;
         let (acknowledged, _) = wait("the answer of one coordinator", REFUSED, || {
@@ -201,7 +200,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Between two acknowledged changes, of which the later one came after that moment.
+    /// The longest gap between two acknowledged changes that ended after `since`.
     pub(crate) fn longest_gap(&self, since: Instant) -> Duration {
         let asked = self.asked();
         let times: Vec<Instant> = asked.iter().filter(|one| one.index.is_ok()).map(|one| one.at).collect();
@@ -210,7 +209,7 @@ impl Operator {
     }
 }
 
-/// Compares what was acknowledged with the audit log; how many changes that were.
+/// Compares the acknowledged changes with the audit log, and returns their number.
 fn judge(platform: &Platform, asked: &[Asked]) -> Result<usize> {
     let answers: Vec<Option<u64>> = asked.iter().map(|one| one.index.as_ref().ok().copied()).collect();
     let first = answers.iter().flatten().next().context("nothing was acknowledged")?;
@@ -223,7 +222,7 @@ fn judge(platform: &Platform, asked: &[Asked]) -> Result<usize> {
     Ok(answers.iter().flatten().count())
 }
 
-/// Each acknowledged change is there once, in its order. One without an answer may be there too, in its place.
+/// Checks that each acknowledged change appears once and in order. An unacknowledged one may appear at its position.
 fn each_once(answers: &[Option<u64>], there: &[u64]) -> Result<()> {
     let mut there = there.iter();
     let mut unknown = 0;
@@ -250,14 +249,14 @@ fn host_paused(platform: &Platform) -> Result<Value> {
     Ok(json!({ "pauses": pauses, "acked": writes.len(), "max_gap_ms": longest_pause(&writes) }))
 }
 
-/// Everything on the leader's host stands still, and nobody reaches it; what became of the leading role.
+/// Freezes the primary's host, and reports whether the primary changed.
 fn pause(platform: &Platform, span: Duration) -> Result<Value> {
     let service = platform.settings.service.as_str();
     let (leader, host) = platform.leader(service)?;
     let coordinator = leading(platform)?;
     let paused = host.pause();
     sleep(span);
-    // Also one that stands still only in part.
+    // Resume even after a partly failed pause.
     host.resume()?;
     paused?;
     let resumed = Instant::now();

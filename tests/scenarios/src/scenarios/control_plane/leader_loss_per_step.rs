@@ -1,4 +1,4 @@
-//! Operations whose coordinators do not stay: the one that leads is killed at each step.
+//! Kills the leading coordinator at each step of an operation.
 
 use std::collections::BTreeSet;
 use std::thread::{self, sleep};
@@ -19,7 +19,7 @@ use crate::scenarios::postgres::update::{other_image, samples, writer};
 use crate::suite::Scenario;
 use crate::writer::{connections, judge_losses};
 
-/// Each run leaves the database with the other one of its two images.
+/// Each run switches the database to the other of its two images.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "killed-at-each-step",
@@ -32,10 +32,10 @@ pub const SCENARIOS: &[Scenario] = &[
     crate::scenarios::install::upgrade::MIDWAY,
 ];
 
-/// Between two looks for a new step.
+/// The interval of polling for a new step.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// PostgreSQL with whichever image it has: to put the usual one back would be another update for each run.
+/// Creates PostgreSQL if necessary. It keeps its current image, which saves one update per run.
 ///
 /// # Errors
 /// It does not come up.
@@ -59,7 +59,7 @@ fn killed_at_each_step(platform: &Platform) -> Result<Value> {
     Ok(json!({ "update": update, "switchover": switchover, "group": group, "writes": samples(&summary) }))
 }
 
-/// A rolling update to the other image, to its good end.
+/// Completes a rolling update to the other image.
 pub(crate) fn update(platform: &Platform) -> Result<()> {
     let service = platform.settings.service.as_str();
     let from = platform.service(service)?.revision;
@@ -81,12 +81,12 @@ fn switchover(platform: &Platform) -> Result<()> {
 fn replace(platform: &Platform, host: &Host) -> Result<()> {
     remove(platform, host)?;
     lose(host)?;
-    // A token is used up also where the answer was lost: an operator takes another one.
+    // A lost response still consumes the token, so each retry takes a new one.
     wait("its joining", WHOLE, || platform.join_coordinator(host))?;
     all_vote(platform, 3).map(drop)
 }
 
-/// Does some work, and something else beside it, which can ask whether the work is over.
+/// Runs `work` in a thread, and `other` with a function that says whether `work` has finished.
 pub(crate) fn beside<T>(
     work: impl FnOnce() -> Result<()> + Send,
     other: impl FnOnce(&dyn Fn() -> bool) -> Result<T>,
@@ -99,8 +99,8 @@ pub(crate) fn beside<T>(
     })
 }
 
-/// Does some work, and kills whoever leads whenever status shows a step that it did not show before. How many were
-/// killed, and how many lines the operations have in their logs: some steps are over before anybody sees them.
+/// Runs `work`, and kills the leader whenever the status shows a new step. Returns the numbers of kills and of logged steps,
+/// since some steps are too short to be seen.
 fn killing(platform: &Platform, work: impl FnOnce() -> Result<()> + Send) -> Result<Value> {
     wait_well(platform)?;
     let known = operations(platform)?.iter().map(|one| one.id).max();
@@ -108,7 +108,7 @@ fn killing(platform: &Platform, work: impl FnOnce() -> Result<()> + Send) -> Res
     let kills = beside(work, |is_over| {
         let mut kills = 0;
         while !is_over() {
-            // Nobody answers during an election; the work itself fails if that lasts.
+            // The status is unavailable during an election. If that lasts, the work fails.
             let Ok(status) = platform.status() else { continue };
             let now = step(&status);
             if !seen.contains(&now) && kill_leader(platform, &status).is_ok() {
@@ -132,7 +132,7 @@ fn operations(platform: &Platform) -> Result<Vec<OperationView>> {
     platform.cli.json(&["op", "ls", "--all"])
 }
 
-/// How far the operations are, and who is a coordinator with a vote or without.
+/// Identifies the current step by the operations' progress and the coordinators' membership.
 fn step(status: &PlatformView) -> String {
     let operations = status.operations.iter();
     let steps =
@@ -141,7 +141,7 @@ fn step(status: &PlatformView) -> String {
     format!("{:?} of {group:?}", steps.collect::<Vec<_>>())
 }
 
-/// Its unit starts it again.
+/// Kills the leading coordinator, which its unit restarts.
 fn kill_leader(platform: &Platform, status: &PlatformView) -> Result<()> {
     let leader = status.coordinators.iter().find(|one| one.leader).context("nobody leads")?;
     let host = platform.hosts()?.into_iter().find(|host| platform.endpoint(host) == leader.endpoint);

@@ -1,4 +1,4 @@
-//! Coordinators become more and fewer, and one gets another address, while databases are written to.
+//! Adds and removes coordinators, and changes the address of one, under database writes.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -56,12 +56,12 @@ fn grow(platform: &Platform) -> Result<Value> {
     Ok(json!({ "steps": steps, "acked": acked, "gap_ms": gap }))
 }
 
-/// The host of the leading coordinator. Never the first one, which stays: joiners and later runs begin there.
+/// Moves the leadership off the first host, through which others join, and returns the leader's host.
 fn leader_beside(platform: &Platform, first: &Host) -> Result<Host> {
     wait("another coordinator than the first leads", SOON, || {
         let leader = platform.leading_coordinator()?;
         if leader.name() == first.name() {
-            // One that is stopped hands over.
+            // A clean stop transfers the leadership.
             first.unit_restart(UNIT)?;
             bail!("{} leads", leader.name());
         }
@@ -85,15 +85,15 @@ fn removed(platform: &Platform, old: &[Host], count: usize) -> Result<Value> {
             ensure!(unit.state == UnitState::Off, "{} on {}: {:?}", unit.name, host.name(), unit.state);
             Ok(())
         })?;
-        // With what it had the host could not be one again.
+        // The host cannot join again with its old state.
         lose(host)?;
     }
     Ok(samples)
 }
 
-/// Takes one out. Refused while a new leader has not heard of enough others yet, or nobody reaches the old one.
+/// Removes a coordinator. It retries while the leader is unreachable, or has not yet heard from enough others.
 pub(crate) fn remove(platform: &Platform, host: &Host) -> Result<()> {
-    // By an earlier try, whose answer was lost.
+    // An earlier try may have succeeded without a response.
     let is_done = |error: &anyhow::Error| error_code(error) == Some("not-found");
     wait(&format!("the removal of {}", host.name()), WHOLE, || {
         let removed = platform.cli.json::<Value>(&["--yes", "coordinator", "remove", host.name()]).map(drop);
@@ -101,7 +101,7 @@ pub(crate) fn remove(platform: &Platform, host: &Host) -> Result<()> {
     })
 }
 
-/// So many vote, and agree on a change; seconds since `begin`.
+/// Waits for `count` voters, and commits a change. Returns the seconds since `begin` for both.
 fn decide(platform: &Platform, count: usize, begin: Instant) -> Result<Value> {
     let group = all_vote(platform, count)?;
     let vote = begin.elapsed().as_secs_f64();
@@ -113,7 +113,7 @@ fn decide(platform: &Platform, count: usize, begin: Instant) -> Result<Value> {
     Ok(json!({ "coordinators": count, "vote_after_s": vote, "changed_after_s": changed }))
 }
 
-/// Waits until there are so many coordinators, and each of them votes, answers, and is at its host's address.
+/// Waits for exactly `count` coordinators, each a reachable voter at its host's address.
 pub(crate) fn all_vote(platform: &Platform, count: usize) -> Result<GroupView> {
     let good =
         |one: &CoordinatorDetail| one.voter && one.reachable && one.host.is_some() && one.host == one.name;
@@ -135,17 +135,17 @@ fn address(platform: &Platform) -> Result<Value> {
     let usual = host.address();
     let other = Ipv4Addr::from(u32::from(usual) + 1);
     let away = moved(platform, &host, other);
-    // Whatever came of it: the testbed knows the host by its usual address.
+    // Move back even after a failure, because the testbed uses the original address.
     let back = moved(platform, &host, usual);
     let (away, back) = (away.context("away")?, back.context("back")?);
-    // Until another one leads no agent reaches the leader: proxies may have got another place.
+    // Proxies may have moved while the agents could not reach the leader.
     let (acked, gap) = end(writer.with_endpoints(&connections(platform, "write")?)?)?;
     let after = databases(platform)?;
     ensure!(after == before, "databases were started again: {before:?} became {after:?}");
     Ok(json!({ "away": away, "back": back, "acked": acked, "gap_ms": gap }))
 }
 
-/// Another address for a host, and then what docs/guides/coordinators.md says; seconds since the move.
+/// Changes a host's address, and follows docs/guides/coordinators.md. Returns the seconds until each stage.
 fn moved(platform: &Platform, host: &Host, address: Ipv4Addr) -> Result<Value> {
     host.readdress(address)?;
     let begin = Instant::now();
@@ -175,7 +175,7 @@ fn moved(platform: &Platform, host: &Host, address: Ipv4Addr) -> Result<Value> {
     }))
 }
 
-/// What `muster token` prints, with what an operator fills in.
+/// The join command that `muster token` prints, with its placeholders filled in.
 fn join_command(platform: &Platform, role: &str, host: &Host, address: Ipv4Addr) -> Result<String> {
     let told: Value = platform.cli.json(&["token", role])?;
     let command = told["command"].as_str().context("no command in the answer")?;

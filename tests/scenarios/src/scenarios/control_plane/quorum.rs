@@ -22,16 +22,16 @@ pub const LOST: Scenario = Scenario {
 };
 
 const SPELL: Duration = Duration::from_secs(60);
-/// About as long as a refusal takes: to wait for one more would make the spell longer.
+/// About the duration of one refusal. No new one is awaited this close to the end of the outage.
 const LAST_REFUSAL: Duration = Duration::from_secs(15);
-/// Rows that wait for so long have stopped, also on a busy machine.
+/// A longer write gap counts as an outage, even on a busy machine.
 const GAP_MAX_MS: u64 = 10_000;
 
 fn quorum_lost(platform: &Platform) -> Result<Value> {
     under_writes(platform, |hosts, operator| away(platform, hosts, operator))
 }
 
-/// [`under_changes`], and PostgreSQL takes rows all the time.
+/// Like [`under_changes`], and also checks that PostgreSQL accepts writes throughout.
 pub(crate) fn under_writes(
     platform: &Platform,
     trouble: impl FnOnce(&[Host; 3], &Operator) -> Result<Value>,
@@ -46,7 +46,7 @@ pub(crate) fn under_writes(
     Ok(samples)
 }
 
-/// The first one stays: joiners are sent to it.
+/// Stops two coordinators, and wipes one of them. The first stays, because others join through it.
 fn away(platform: &Platform, [_, whole, wiped]: &[Host; 3], operator: &Operator) -> Result<Value> {
     operator.goes_on()?;
     for host in [whole, wiped] {
@@ -55,7 +55,7 @@ fn away(platform: &Platform, [_, whole, wiped]: &[Host; 3], operator: &Operator)
     }
     let begin = Instant::now();
     lose(wiped)?;
-    // Each of them fails if no answer comes in time.
+    // Each change must be refused in time, and not hang.
     while begin.elapsed() < SPELL - LAST_REFUSAL {
         operator.is_refused()?;
     }

@@ -1,4 +1,4 @@
-//! All coordinators and their disks are lost: the platform comes back from what the agents kept.
+//! Rebuilds the control plane from the agents' recovery copies, after all coordinators and their disks are lost.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -51,7 +51,7 @@ pub const ALL_ENGINES: Scenario = Scenario {
 /// Bundles contain secrets. Each host has its own /run, whereas /root and /tmp are the machine's.
 const BUNDLES: &str = "/run/bundles";
 
-/// As `scp` would.
+/// Writes a private file on a host.
 fn put(host: &Host, file: &str, content: &str) -> Result<()> {
     let mut command = host.command(&["sh", "-c", "umask 077; cat > \"$0\"", file])?;
     let mut child = command.stdin(Stdio::piped()).spawn().context("writing inside")?;
@@ -60,8 +60,8 @@ fn put(host: &Host, file: &str, content: &str) -> Result<()> {
     Ok(())
 }
 
-/// Bundles of these hosts, and a new first coordinator from them, which says what it made of them; `without` are lost for
-/// good.
+/// Rebuilds the first coordinator from these hosts' bundles, and returns the command's output. `without` names the
+/// permanently lost hosts.
 fn make_anew(platform: &Platform, from: &[Host], without: &[String]) -> Result<String> {
     let first = from.first().context("no host")?;
     let mut words = ["muster-coordinator", "rebuild", "--name", first.name()].map(str::to_owned).to_vec();
@@ -86,7 +86,7 @@ fn make_anew(platform: &Platform, from: &[Host], without: &[String]) -> Result<S
     Ok(said)
 }
 
-/// Gives the servers the passwords that only the lost coordinators had.
+/// Rotates the secrets that only the lost coordinators had, and returns their names.
 fn renew_lost(platform: &Platform, said: &str) -> Result<Vec<String>> {
     let lost = said.lines().filter(|line| line.contains(" is on no host"));
     let names = lost.filter_map(|line| line.split_whitespace().nth(1));
@@ -107,7 +107,7 @@ fn adopt(platform: &Platform, hosts: &[Host]) -> Result<()> {
     Ok(())
 }
 
-/// What there is: slot, number, host and revision of every member.
+/// The slot, ID, host and revision of every member.
 fn members(platform: &Platform) -> Result<Vec<String>> {
     let services = platform.status()?.services;
     let lines = services.iter().flat_map(|one| &one.members);
@@ -144,7 +144,7 @@ fn rebuild(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// The last of the hosts with a replica of the database is gone with its disk.
+/// A host with a PostgreSQL replica is permanently lost too.
 fn without(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
     let usual = replacement::impatient(platform, service)?;
@@ -153,7 +153,7 @@ fn without(platform: &Platform) -> Result<Value> {
     let (_, leading) = platform.leader(service)?;
     let used = |host: &&Host| view.members.iter().any(|member| member.host.as_str() == host.name());
     let all = platform.hosts()?;
-    // Writes come from the first host, which becomes the first coordinator.
+    // Spare the first host, which runs the writer and the rebuilt coordinator.
     let lost = all[1..].iter().filter(used).find(|host| host.name() != leading.name());
     let lost = lost.context("the database is on one host alone")?.clone();
     let rest: Vec<Host> = all.iter().filter(|host| host.name() != lost.name()).cloned().collect();
@@ -203,7 +203,7 @@ fn all_engines(platform: &Platform) -> Result<Value> {
     ensure!(now == known, "other members: {known:?} became {now:?}");
     let renewed = renew_lost(platform, &said)?;
     platform::wait_whole(platform)?;
-    // With the strings that `muster conn` gives now.
+    // New writers use the rotated passwords.
     let again = platform::writers(platform, &hosts[0])?;
     sleep(Duration::from_secs(5));
     let again = platform::end(again, &[])?;

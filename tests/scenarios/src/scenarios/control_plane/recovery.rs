@@ -1,4 +1,4 @@
-//! The control plane's own disasters: what runs on the hosts must not notice.
+//! Disaster recovery of the control plane, which must not disturb running containers.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -19,7 +19,7 @@ use crate::specs;
 use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, connections, connections_of, judge_losses};
 
-/// Three hosts with a coordinator each. The first one survives, since joiners are sent to it.
+/// The first host's coordinator is the survivor, because others join through it.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "recover",
@@ -52,9 +52,9 @@ const WRITER_PORT: u16 = 9_421;
 const KEPT_PORT: u16 = 9_422;
 pub(crate) const DIR: &str = "/var/lib/muster/coordinator";
 const SNAPSHOTS: &str = "/var/lib/muster/coordinator/snapshots";
-/// Time in which a coordinator that takes others for long lost has acted on it.
+/// Long enough for the restored coordinator to act, if it wrongly considered hosts long lost.
 const WATCHED: Duration = Duration::from_secs(20);
-/// Services that the snapshot does not know: one is given up in the end, the other one is a database that is kept.
+/// Services that are created after the snapshot: an app that is retired, and a database that is adopted.
 const LATE: &str = "latecomer";
 const KEPT: &str = "late-db";
 pub(crate) const UNIT: &str = "muster-coordinator";
@@ -68,7 +68,7 @@ pub(crate) fn all_starts(hosts: &[Host]) -> Result<Starts> {
     Ok(all)
 }
 
-/// Kills a coordinator and takes everything that it had.
+/// Stops a coordinator, and deletes its data.
 pub(crate) fn lose(host: &Host) -> Result<()> {
     host.unit_stop(UNIT)?;
     exec(host, &["rm", "-rf", DIR]).map(drop)
@@ -80,7 +80,7 @@ pub(crate) fn writer(platform: &Platform, host: &Host) -> Result<Writer> {
     Ok(writer)
 }
 
-/// Acknowledged rows, and the longest gap in milliseconds; none may be lost.
+/// Checks that a writer lost nothing. Returns the number of acknowledged rows, and the longest gap in milliseconds.
 pub(crate) fn end(writer: Writer) -> Result<(Value, u64)> {
     let gap = longest_gap(&writer.acknowledged()?);
     let summary = writer.finish()?;
@@ -137,7 +137,7 @@ fn recover(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// From one coordinator to three, and the database healthy.
+/// Grows from one coordinator to three, and waits until the database is healthy.
 pub(crate) fn whole_again(platform: &Platform, hosts: &[Host]) -> Result<()> {
     settled(platform)?;
     platform.join_coordinator(&hosts[1])?;
@@ -146,7 +146,7 @@ pub(crate) fn whole_again(platform: &Platform, hosts: &[Host]) -> Result<()> {
     platform.wait_healthy(platform.settings.service.as_str(), WHOLE).map(drop)
 }
 
-/// Services that are made after the snapshot.
+/// The services that are created after the snapshot.
 fn late(platform: &Platform) -> Result<String> {
     let client = specs::client(LATE, &platform.settings, "proxy", 3, false);
     let (image, etcd) = (specs::IMAGE, specs::ETCD);
@@ -161,9 +161,9 @@ fn late(platform: &Platform) -> Result<String> {
     ))
 }
 
-/// One command makes the database a part of the platform again, with the passwords that its clients have.
+/// Adopts the database, and checks that it keeps its passwords.
 fn take_back(platform: &Platform, strings: &[String]) -> Result<()> {
-    // A coordinator that started just now hears with the agents' next reports what runs there.
+    // Retry until the restarted coordinator has the agents' reports.
     wait("its adoption", SOON, || platform.cli.run(&["service", "adopt", KEPT]))?;
     wait("its hosts do not name it any more", SOON, || {
         let notices = platform.status()?.notices;
@@ -175,8 +175,7 @@ fn take_back(platform: &Platform, strings: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// The schedule's own snapshot of the platform as it is now. Those before it are made to look a day old: otherwise it may
-/// be hours until the next one is due.
+/// Waits for a scheduled snapshot, and returns its path. Backdating the existing ones makes it due at once.
 fn scheduled(host: &Host) -> Result<String> {
     exec(host, &["find", SNAPSHOTS, "-type", "f", "-exec", "touch", "-d", "1 day ago", "{}", "+"])?;
     wait("a snapshot by the schedule", SOON, || {
@@ -185,24 +184,23 @@ fn scheduled(host: &Host) -> Result<String> {
     })
 }
 
-/// Settings by which a program's wall clock can be moved, while its monotonic one stays right; absent where faketime is not
-/// installed.
+/// The variables that let faketime shift the wall clock, but not the monotonic one. `None` if it is not installed.
 pub(crate) fn faketime(host: &Host) -> Result<Option<Vec<String>>> {
     let found = host.exec(&["sh", "-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"])?.stdout;
     let others = ["FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"].map(str::to_owned);
     Ok(found.lines().next().map(|library| [&[format!("LD_PRELOAD={library}")][..], &others].concat()))
 }
 
-/// Settings by which a coordinator's clock is a day ahead; none where faketime is not installed.
-/// It keeps no snapshots meanwhile: each would be a day old at once, and the next one due.
+/// The variables that set a coordinator's clock a day ahead, if faketime is installed. They also disable snapshots, each of
+/// which would at once look a day old.
 fn a_day_ahead(host: &Host) -> Result<Vec<String>> {
     let Some(mut settings) = faketime(host)? else { return Ok(Vec::new()) };
     settings.extend(["FAKETIME=+1d", "MUSTER_SNAPSHOT_KEEP=0"].map(str::to_owned));
     Ok(settings)
 }
 
-/// Restores a snapshot, and lets the coordinator decide alone for a while, by a clock that is a day ahead where that can be
-/// had. On how many hosts it found what the snapshot does not know, and whether the clock was ahead.
+/// Restores a snapshot, and runs the coordinator alone for a while, a day ahead if possible. Returns the number of hosts
+/// with members of the unknown app, and whether the clock was ahead.
 fn go_back(platform: &Platform, host: &Host, file: &str) -> Result<(usize, bool)> {
     host.unit_stop(UNIT)?;
     let clock = a_day_ahead(host)?;
@@ -219,7 +217,7 @@ fn go_back(platform: &Platform, host: &Host, file: &str) -> Result<(usize, bool)
     Ok((found?, !clock.is_empty()))
 }
 
-/// On how many hosts the platform found the service that it does not know.
+/// Waits for notices about the app that the snapshot lacks, and returns their number.
 fn found_late(platform: &Platform) -> Result<usize> {
     wait("the service is found", SOON, || {
         let status = platform.status()?;
@@ -255,7 +253,7 @@ fn restore(platform: &Platform) -> Result<Value> {
     ensure!(after == before, "containers were stopped or restarted: {before:?} became {after:?}");
     take_back(platform, &strings)?;
     for host in &hosts {
-        // One on which nothing was found has settled by itself.
+        // The exit code is ignored, because a host may have no orphans.
         platform.cli.output(&["--yes", "host", "retire-orphans", host.name()])?;
     }
     wait("what was found goes when an operator says so", SOON, || {

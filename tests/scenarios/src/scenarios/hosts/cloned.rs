@@ -1,4 +1,4 @@
-//! A second machine with everything that a host has: its keys, its plan, the data of its members.
+//! A clone of a running host, with its keys, its plan and its members' data.
 
 use std::process::Command;
 use std::thread::sleep;
@@ -26,14 +26,14 @@ pub const CLONED: Scenario = Scenario {
 };
 
 const SOON: Duration = Duration::from_secs(60);
-/// Time in which the clone has started its members, and they have found the others if they can.
+/// Long enough for the clone's members to start and reach their peers, if they could.
 const WATCHED: Duration = Duration::from_secs(20);
 
 fn agent_cloned(platform: &Platform) -> Result<Value> {
     wait_well(platform)?;
     let clone = platform.testbed.up(platform.hosts()?.len() + 1)?.pop().context("no host")?;
     let shown = cloned(platform, &clone);
-    // Whatever came of it.
+    // Clean up even after a failure.
     platform.testbed.remove(&clone)?;
     shown
 }
@@ -58,7 +58,7 @@ fn cloned(platform: &Platform, clone: &Host) -> Result<Value> {
     second.stop()?;
     clone.kill()?;
     ensure!(doubled == 0, "the clone of {} acknowledged {doubled} rows", leader.slot);
-    // Whether that does harm within one run is a matter of luck.
+    // A clone in the mesh might do no harm in one run, so check for that directly.
     ensure!(
         peers == 0,
         "the clone is in the private network, with {peers} peers and {containers} containers"
@@ -79,7 +79,7 @@ fn cloned(platform: &Platform, clone: &Host) -> Result<Value> {
     }))
 }
 
-/// The agent's directory of a host that runs, as a backup has it. Tried again if a file went meanwhile.
+/// Copies a running agent's directory. It retries if a file disappears during the copy.
 fn copy(host: &Host, clone: &Host) -> Result<()> {
     wait("a copy", SOON, || {
         let (from, to) = (host.var_lib().join("muster/agent"), clone.var_lib().join("muster"));
@@ -89,7 +89,7 @@ fn copy(host: &Host, clone: &Host) -> Result<()> {
     })
 }
 
-/// The run of the agent that speaks for a host.
+/// The run ID of the agent that has a host's session.
 fn run_of(status: &PlatformView, host: &Host) -> Result<String> {
     let row = status.hosts.iter().find(|row| row.name.as_str() == host.name()).context("no host")?;
     Ok(row.run.clone())
@@ -99,7 +99,7 @@ fn notice(status: &PlatformView, host: &Host) -> Option<String> {
     condition(status, host, "cloned").map(|found| found.text.clone())
 }
 
-/// What is said of the two, if the host's own agent has the session.
+/// Checks that the condition names both addresses and that the original keeps its session. Returns its text.
 fn named(status: &PlatformView, host: &Host, clone: &Host, run: &str) -> Result<String> {
     let said = notice(status, host).with_context(|| format!("{:?}", status.notices))?;
     ensure!([host, clone].iter().all(|one| said.contains(&one.address().to_string())), "{said}");

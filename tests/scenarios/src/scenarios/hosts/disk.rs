@@ -1,4 +1,4 @@
-//! Disks that fill up: what is placed, what goes on, what comes back by itself.
+//! Placement, writes and recovery while hosts' disks fill up.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -25,14 +25,14 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
 }];
 
 const SOON: Duration = Duration::from_secs(60);
-/// Nothing may happen for so long.
+/// How long the members must stay unchanged.
 const STAYS: Duration = Duration::from_secs(30);
-/// The disk of everything of ours: state of agent and coordinator, data of members.
+/// The size of the disk for the agent's and coordinator's state, and the members' data.
 const DISK_MIB: u64 = 1536;
 const DISK: &str = "/var/lib/muster";
 const FILLER: &str = "/var/lib/muster/filler";
 const BALLAST: &str = "/var/lib/muster/agent/ballast";
-/// How `muster` ends when a safety gate refuses.
+/// The exit code of a refusal by a safety check.
 const REFUSED: i32 = 3;
 const SPREAD: &str = "spread";
 const PINNED: &str = "pinned";
@@ -47,7 +47,7 @@ pub fn prepare(platform: &Platform) -> Result<()> {
     bootstrap::bootstrap(platform).map(drop)
 }
 
-/// Moves everything of ours to a file system of its own, before there are any members.
+/// Moves Muster's data to a small file system. Call it before there are members.
 fn small_disk(host: &Host) -> Result<()> {
     if exec(host, &["cat", "/proc/mounts"])?
         .lines()
@@ -71,7 +71,7 @@ fn small_disk(host: &Host) -> Result<()> {
     Ok(())
 }
 
-/// Fills the disk to so many percent, with the ballast as it is now.
+/// Fills the disk to this percentage, including the ballast file if it exists.
 fn fill(host: &Host, percent: u64) -> Result<()> {
     let script = format!(
         "set -e; rm -f {FILLER}; set -- $(df -B1 --output=used,avail {DISK} | tail -1); \
@@ -103,8 +103,7 @@ fn wait_condition(platform: &Platform, host: &Host, code: Option<&str>) -> Resul
     })
 }
 
-/// The usual services, and two applications that are new: one that would be spread over all hosts, and one that may run
-/// on one host only.
+/// The usual services and a new app that may run anywhere. With `only`, also one that is pinned to that host.
 fn with_more(platform: &Platform, only: Option<&Host>) -> Result<String> {
     let settings = &platform.settings;
     let app = |name, count| specs::app(settings, count, name).replacen(settings.app.as_str(), name, 1);
@@ -115,8 +114,7 @@ fn with_more(platform: &Platform, only: Option<&Host>) -> Result<String> {
     Ok(all)
 }
 
-/// Fills both disks to so many percent, until both are told with this code; nothing may happen then, and new work for the
-/// first one is refused.
+/// Fills both disks, and waits for this condition. No member may change, and a new one on the first host must be refused.
 fn filled(platform: &Platform, hosts: [&Host; 2], percent: u64, code: &str) -> Result<Value> {
     let before = members(&platform.status()?);
     let begin = Instant::now();
@@ -129,8 +127,8 @@ fn filled(platform: &Platform, hosts: [&Host; 2], percent: u64, code: &str) -> R
     Ok(json!({ "said": said, "told_after_s": told, "looks": looks, "refused": refused }))
 }
 
-/// One disk nearly full, then both, then both full. The members and the start times of all containers before both were, and
-/// what was told of both.
+/// Fills one disk to 88 %, then both, then both to 98 %. Returns the members and container start times after the first
+/// stage, and the samples of the other two.
 fn both_filled(
     platform: &Platform,
     hosts: &[Host],
@@ -181,7 +179,7 @@ fn pressure(platform: &Platform) -> Result<Value> {
     ensure!(now == before, "{before:?} became {now:?}");
     let after = all_starts(&hosts)?;
     ensure!(after == running, "containers were started again: {running:?} became {after:?}");
-    // What was refused is placed there now.
+    // The app that was refused can now be placed.
     platform.apply(&with_more(platform, Some(one))?)?;
     platform.wait_healthy(PINNED, SOON)?;
     for service in [SPREAD, PINNED] {
@@ -197,7 +195,7 @@ fn pressure(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// Beats go on and no member moves, restarts elsewhere or changes its role.
+/// Checks that all hosts stay ready, and that no member moves or changes its role. Returns the number of polls.
 fn nothing_happens(platform: &Platform, before: &[String]) -> Result<u32> {
     let begin = Instant::now();
     let mut looks = 0;
@@ -213,7 +211,7 @@ fn nothing_happens(platform: &Platform, before: &[String]) -> Result<u32> {
     Ok(looks)
 }
 
-/// What `plan` says of an application that may run on the full host only; `apply` says it, too, and changes nothing.
+/// Checks that `plan` and `apply` refuse an app that is pinned to the full host, and returns the reason.
 fn refused_there(platform: &Platform, host: &Host) -> Result<String> {
     let path = platform.write_spec("full.yaml", &with_more(platform, Some(host))?)?;
     let path = path.to_string_lossy();

@@ -1,4 +1,4 @@
-//! What somebody broke by hand is back within ten seconds; what is not ours is not touched.
+//! The agent repairs manual damage within ten seconds, and leaves foreign containers alone.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +10,11 @@ use crate::clock::wait;
 use crate::platform::{Platform, exec};
 use crate::scenarios::network::audiences::container;
 
-/// Time until a broken thing must be whole.
+/// The deadline for each repair.
 const REPAIRED: Duration = Duration::from_secs(10);
 const DOCKER: Duration = Duration::from_secs(60);
 
-/// Each kind of damage on the host of the application's first member.
+/// Inflicts each kind of damage on the host of the app's first member.
 pub fn repair(platform: &Platform) -> Result<Value> {
     let app = platform.settings.app.as_str();
     let member =
@@ -58,7 +58,7 @@ pub fn repair(platform: &Platform) -> Result<Value> {
     Ok(Value::Object(times))
 }
 
-/// A container that is none of ours.
+/// Starts a container that Muster does not manage.
 fn foreign_container(host: &Host) -> Result<String> {
     let name = "foreign-keepsake";
     host.docker_command(&["rm", "-f", name]).output()?;
@@ -70,7 +70,7 @@ fn remove(host: &Host, container: &str) -> Result<()> {
     host.docker(&["rm", "-f", container], DOCKER).map(drop)
 }
 
-/// With everything that is attached to it, in one go: the agent puts containers back within a second.
+/// Removes a network and its containers in one command, because the agent re-creates containers within a second.
 fn remove_network(host: &Host, network: &str) -> Result<()> {
     let name = format!("muster-{network}");
     let script = format!(
@@ -79,7 +79,7 @@ fn remove_network(host: &Host, network: &str) -> Result<()> {
     wait("network removed by hand", Duration::from_secs(10), || exec(host, &["sh", "-c", &script]).map(drop))
 }
 
-/// What the agent tells an operator to do when Docker's own rules were flushed. No container stops by it.
+/// Restarts Docker, as the agent advises after its rules were flushed. Containers keep running.
 fn restart_engine(host: &Host) -> Result<()> {
     host.engine_kill()?;
     host.engine_start()?;

@@ -1,4 +1,4 @@
-//! Trouble without warning: no control plane, a frozen engine, a host that is cut off.
+//! Faults around PostgreSQL: no control plane, a frozen Docker daemon, a partition, packet loss and frozen standbys.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -30,10 +30,10 @@ pub const LOSS_HALF: Scenario = Scenario {
 
 const DOCKER: Duration = Duration::from_secs(30);
 const WHOLE: Duration = Duration::from_secs(120);
-/// How long the control plane stays away, an engine frozen, a host cut off.
+/// The duration of each fault.
 const SPELL: Duration = Duration::from_secs(60);
 
-/// Start times of all containers of ours on a host; a spare one may have none.
+/// The start time of each member container on a host.
 pub fn starts(host: &Host) -> Result<BTreeMap<String, String>> {
     let ids = host.docker(&["ps", "-q", "--filter", "label=muster.member"], DOCKER)?;
     let ids: Vec<&str> = ids.split_whitespace().collect();
@@ -46,8 +46,7 @@ pub fn starts(host: &Host) -> Result<BTreeMap<String, String>> {
     Ok(lines.map(|(name, at)| (name.to_owned(), at.to_owned())).collect())
 }
 
-/// All coordinators stop; a replica's container is killed and another host power-cycled; everything comes back alone, and
-/// never two members take writes.
+/// With all coordinators stopped, a killed replica and a power-cycled host must recover, without a second primary.
 pub fn headless(platform: &Platform) -> Result<Value> {
     let name = platform.settings.service.as_str();
     let service = platform.wait_healthy(name, WHOLE)?;
@@ -74,8 +73,7 @@ pub fn headless(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// For a spell no coordinator runs; one replica is killed, and the host of another one loses power. Seconds until both
-/// stream again.
+/// Stops all coordinators, kills one replica and power-cycles the other's host. Returns the seconds until both stream.
 fn without_coordinators(
     platform: &Platform,
     killed: (&Host, &MemberView),
@@ -88,7 +86,7 @@ fn without_coordinators(
     killed.0.docker(&["kill", &container(killed.0, killed.1)?], DOCKER)?;
     cycled.0.kill()?;
     platform.testbed.start(cycled.0.name())?;
-    // Units start by themselves at boot; the coordinator must not, for this spell.
+    // The boot has started this coordinator again.
     cycled.0.unit_stop("muster-coordinator")?;
     for (host, member) in [killed, cycled] {
         wait(&format!("{} streams without a coordinator", member.slot), SPELL, || streams(host, member))?;
@@ -98,7 +96,7 @@ fn without_coordinators(
     Ok(back)
 }
 
-/// Patroni's own word, asked on the member's host.
+/// Checks with Patroni directly that a member streams.
 fn streams(host: &Host, member: &muster_model::view::MemberView) -> Result<()> {
     let address = member.addresses.values().next().context("no address")?;
     let url = format!("http://{address}:8008/patroni");
@@ -107,7 +105,7 @@ fn streams(host: &Host, member: &muster_model::view::MemberView) -> Result<()> {
     Ok(())
 }
 
-/// The engine of the primary's host is frozen: no failover, no restart, and status says what is wrong.
+/// Freezes Docker on the primary's host. The status must report it, and nothing may fail over or restart.
 pub fn engine_frozen(platform: &Platform) -> Result<Value> {
     let name = platform.settings.service.as_str();
     platform.wait_healthy(name, WHOLE)?;
@@ -145,10 +143,10 @@ fn frozen_spell(platform: &Platform, host: &Host, service: &str, leader: &str) -
     told.with_context(|| format!("status never said that the engine of {} does not answer", host.name()))
 }
 
-/// By then everybody who misses a host has acted on it.
+/// The time in which every component reacts to a lost host.
 pub(crate) const MISSED: Duration = Duration::from_secs(15);
 
-/// The primary's host is cut off for a minute, with one writer per member at its own address, on the member's host.
+/// Partitions the primary's host for a minute, with a witness at each member.
 pub fn partition(platform: &Platform) -> Result<Value> {
     let name = platform.settings.service.as_str();
     platform.wait_healthy(name, WHOLE)?;
@@ -183,14 +181,14 @@ pub fn partition(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// How long a change takes while one host is away, in seconds.
+/// Makes a change during a partition, and returns the seconds that it took.
 pub(crate) fn change_at_the_majority(platform: &Platform) -> Result<f64> {
     let begin = Instant::now();
     wait("a change by the majority", Duration::from_secs(20), || platform.cli.run(&["token", "host"]))?;
     Ok(begin.elapsed().as_secs_f64())
 }
 
-/// What an operator is told who asks for a change on a host that is alone: it must not be acknowledged.
+/// Checks that a change from the isolated host is refused, and returns the error.
 fn refused_alone(platform: &Platform, host: &Host) -> Result<String> {
     let command = platform.cli.command(&["token", "host"]);
     let words = [command.get_program()].into_iter().chain(command.get_args());
@@ -200,14 +198,14 @@ fn refused_alone(platform: &Platform, host: &Host) -> Result<String> {
     Ok(said.stderr.lines().next().unwrap_or_default().to_owned())
 }
 
-/// Loses so many of a hundred packets between hosts, by chance and each by itself: what a crowded line does.
+/// Drops this percentage of the packets between hosts, independently at random.
 fn lose_packets(platform: &Platform, percent: u32, span: Duration) -> Result<()> {
     platform.testbed.filter(&format!("numgen random mod 100 < {percent}"))?;
     sleep(span);
     platform.testbed.heal()
 }
 
-/// Loses a fifth of them for a minute. No container may restart.
+/// Drops 20 % of the packets for a minute. No container may restart.
 pub fn packet_loss(platform: &Platform) -> Result<Value> {
     without_restarts(platform, 20, SPELL)
 }
@@ -222,7 +220,7 @@ fn without_restarts(platform: &Platform, percent: u32, span: Duration) -> Result
     Ok(samples)
 }
 
-/// Nobody has to stay up, and hosts may be called down: what counts is what was acknowledged, and how it ends.
+/// At 50 % loss, outages and failovers are allowed. Only the acknowledged writes and the recovery are checked.
 fn half_loss(platform: &Platform) -> Result<Value> {
     wait_well(platform)?;
     let name = platform.settings.service.as_str();
@@ -235,7 +233,7 @@ fn half_loss(platform: &Platform) -> Result<Value> {
     let well = healed.elapsed().as_secs_f64();
     let down = called_down(platform, begin)?;
     let (now, _) = platform.leader(name)?;
-    // Those before and after are enough.
+    // No writes are required during the fault.
     let writes = witnesses.judge_lossless(0)?;
     Ok(json!({
         "acked": writes.len(), "max_gap_ms": longest_pause(&writes), "called_down": down, "moved": now.slot != leader.slot,
@@ -243,7 +241,7 @@ fn half_loss(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// Whoever takes this for a failure moves databases whenever a provider's network is busy.
+/// Checks that packet loss causes no failover. Otherwise databases would move whenever a provider's network is congested.
 fn borne(platform: &Platform, percent: u32, span: Duration) -> Result<Value> {
     let name = platform.settings.service.as_str();
     platform.wait_healthy(name, WHOLE)?;
@@ -266,7 +264,7 @@ fn borne(platform: &Platform, percent: u32, span: Duration) -> Result<Value> {
     }))
 }
 
-/// Killed while no synchronous standby streams: restarted in place, never released, nothing acknowledged is lost.
+/// Kills the primary while no standby streams. It must restart in place, and keep its role and all acknowledged rows.
 pub fn kill_primary_alone(platform: &Platform) -> Result<Value> {
     let name = platform.settings.service.as_str();
     // The watchdog would restart the frozen standbys.
@@ -300,7 +298,7 @@ pub fn kill_primary_alone(platform: &Platform) -> Result<Value> {
     )
 }
 
-/// Every process of a member's container stands still, or goes on.
+/// Sends `STOP` or `CONT` to every process of a member's container.
 fn freeze(platform: &Platform, member: &muster_model::view::MemberView, signal: &str) -> Result<()> {
     let host = platform.testbed.host(member.host.as_str())?;
     let id = container(&host, member)?;
@@ -315,7 +313,7 @@ fn alone(
     host: &Host,
     leader: &muster_model::view::MemberView,
 ) -> Result<f64> {
-    // The frozen standbys' keys expire with Patroni's ttl; then the leader goes on alone and says so.
+    // After the frozen standbys' keys expire, the primary continues alone and health becomes critical.
     wait("writes without a standby", Duration::from_secs(90), || {
         let critical = platform.service(name)?.health.word == muster_model::view::HealthWord::Critical;
         ensure!(critical, "not critical yet");

@@ -1,4 +1,4 @@
-//! A container that writes without end: its log files stay small, and the last lines are still told.
+//! A container with much output: its log files stay bounded, and `muster logs` returns the last lines.
 
 use std::time::{Duration, Instant};
 
@@ -21,16 +21,16 @@ pub const LOG_BOUNDS: Scenario = Scenario {
 };
 
 const SERVICE: &str = "log-bounds";
-/// Of 1 KiB each, numbered.
+/// The number of lines, each numbered and 1 KiB long.
 const LINES: usize = 61_440;
-/// Asked for at the end: enough to lie in more than one file at times.
+/// The lines that are requested at the end, enough to sometimes span two files.
 const TAIL: usize = 5_000;
-/// What agents ask of the engine for every container: so many files of 10 MB, each closed by the line that goes over.
+/// The agent's log rotation settings. A file may exceed its 10 MiB by one line.
 const FILES: usize = 3;
 const FILE_BYTES: u64 = (10 << 20) + 2_048;
 const SOON: Duration = Duration::from_secs(60);
 
-/// Waits until it is told to begin.
+/// An app that starts to write once `/tmp/begin` exists.
 fn service() -> String {
     format!(
         r#"  {SERVICE}:

@@ -1,4 +1,4 @@
-//! Hosts that are stopped in order, rebooted and taken back, one by one, with data in every service.
+//! Host maintenance and rolling reboots, with data in every engine.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -72,19 +72,19 @@ fn reboot_all(platform: &Platform) -> Result<Value> {
     Ok(json!({ "hosts": took, "took_s": all_took, "writes": writes, "max_gap_ms": longest }))
 }
 
-/// As an operator does it from a machine that is none of the hosts. How long each took.
+/// Runs `muster host reboot` from outside the hosts, and returns the duration for each.
 fn reboot(platform: &Platform, which: &[&str]) -> Result<Value> {
     let testbed = platform.testbed.config().bin_dir.join("testbed");
     let command = format!("{0} kill {{host}} && {0} start {{host}}", testbed.display());
     platform.cli.json(&[&["--yes", "host", "reboot"], which, &["--command", &command]].concat())
 }
 
-/// Writers are in the network of a host, and each host is away once: they end before that.
+/// Every host reboots, including the writers', so they stop first and are verified again afterwards.
 fn reboot_every(platform: &Platform) -> Result<Value> {
     let before = members_of(&wait_whole(platform)?);
     let hosts = platform.hosts()?;
     let client = hosts.first().context("no host")?;
-    // What earlier items wrote was judged by them.
+    // Exclude the writers of earlier scenarios.
     exec(client, &["sh", "-c", "rm -f /var/lib/muster/all-*"])?;
     let all = writers(platform, client)?;
     let services = all.len();
@@ -102,7 +102,7 @@ fn reboot_every(platform: &Platform) -> Result<Value> {
     Ok(json!({ "hosts": took, "took_s": all_took, "writes": writes, "found_after": found }))
 }
 
-/// Compares what this host's writers were acknowledged once more: how many items each service still has.
+/// Verifies this host's stopped writers again, and returns the number of acknowledged items of each.
 fn compare_again(host: &Host) -> Result<Vec<u64>> {
     let configs = exec(host, &["sh", "-ec", "ls /var/lib/muster/all-*.json"])?;
     let mut found = Vec::new();

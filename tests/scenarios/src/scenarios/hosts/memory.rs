@@ -1,4 +1,4 @@
-//! What agents need in memory while they work for long.
+//! An agent's memory use under sustained container churn.
 
 use std::time::{Duration, Instant};
 
@@ -21,11 +21,11 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     ..Scenario::DEFAULT
 }];
 
-/// Members of the application; each round makes all of them anew.
+/// The app's replicas, all of which each round re-creates.
 const MEMBERS: usize = 30;
-/// Containers made in all, at least.
+/// The minimum number of containers to create after the warm-up.
 const OPERATIONS: usize = 1_000;
-/// Rounds in which the memory may still grow: buffers and caches find their size.
+/// The warm-up rounds, in which buffers and caches may still grow.
 const WARM: usize = 4;
 const SOON: Duration = Duration::from_secs(180);
 const MB: f64 = 1e6;
@@ -47,14 +47,14 @@ fn app(platform: &Platform, round: usize) -> String {
     specs::platform(settings, &[app])
 }
 
-/// Containers of this round.
+/// The number of running containers from this round.
 fn made(host: &Host, round: usize) -> Result<usize> {
     let mark = format!("round {round}.");
     let text = host.docker(&["ps", "--no-trunc", "--format", "{{.Command}}"], SOON)?;
     Ok(text.lines().filter(|line| line.contains(&mark)).count())
 }
 
-/// All members on one host: the others are only its peers in the mesh.
+/// Cordons all hosts but one, so that one agent has all members.
 fn agents(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
     let (full, others) = hosts.split_last().context("no host")?;

@@ -1,4 +1,4 @@
-//! Faults that take only a part: one direction of one way, one process of a host, the memory of one agent.
+//! Partial faults: a cut of one link or one direction, a frozen daemon, and an agent with outdated state.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -55,28 +55,28 @@ const SOON: Duration = Duration::from_secs(30);
 const AGENT: &str = "muster-agent";
 const COORDINATOR: &str = "muster-coordinator";
 
-/// How long a way is cut: twice as long as PostgreSQL's lock lasts without its holder.
+/// The duration of a cut: twice the TTL of PostgreSQL's leader lock.
 const SPELL: Duration = Duration::from_secs(40);
 
-/// How long one process stands still, in milliseconds.
+/// The lengths of the freezes.
 const PAUSES_MS: [u64; 5] = [500, 1_000, 2_000, 5_000, 30_000];
-/// Silence after which a host is *down*, with the preset that the specs here have.
+/// The silence after which a host is marked down, with the default preset.
 const DOWN: Duration = Duration::from_secs(5);
-/// Longest time until a change is acknowledged without the coordinator that led. It still takes connections, and a
-/// client waits three seconds for its first word.
+/// The deadline for a change while the old leader is frozen. It still accepts connections, on which a client waits for three
+/// seconds.
 const CHANGES_AGAIN: Duration = Duration::from_secs(8);
 
-/// Where an agent's files are kept meanwhile.
+/// The backup of the agent's files.
 const OLDER: &str = "/var/lib/muster/agent.older";
-/// Without the members' data, which is theirs, and the reserve, which is only room.
+/// Backs up the agent's state, without members' data and the ballast file.
 const KEEP: &str = "rm -rf /var/lib/muster/agent.older; mkdir -m 700 /var/lib/muster/agent.older; \
     find /var/lib/muster/agent -mindepth 1 -maxdepth 1 ! -name members ! -name quarantine ! -name ballast \
     -exec cp -at /var/lib/muster/agent.older {} +";
 const PUT_BACK: &str = "cp -a /var/lib/muster/agent.older/. /var/lib/muster/agent";
-/// Time in which an agent that goes by an older plan has acted on it: it looks every four seconds.
+/// Long enough for an agent to act on the older plan, if it were going to.
 const WATCHED: Duration = Duration::from_secs(10);
 
-/// Every host ready, everything healthy, nothing on its way.
+/// Waits until all hosts are ready, all services are healthy, and no operation is running.
 pub(crate) fn wait_well(platform: &Platform) -> Result<()> {
     wait("all hosts ready and everything healthy", WHOLE, || {
         let status = whole(platform)?;
@@ -96,8 +96,8 @@ fn one_way_cut(platform: &Platform) -> Result<Value> {
     Ok(json!({ "one_way": one_way, "both_ways": both_ways, "acked": writes.len(), "max_gap_ms": longest }))
 }
 
-/// Cuts the way between the leader and the standby that has to confirm each row. The third host hears both: a
-/// majority of coordinators is left, whichever of them leads.
+/// Cuts the link between the primary and its synchronous standby. The third host reaches both, so any leading coordinator
+/// keeps a majority.
 fn apart(platform: &Platform, cut: fn(&Testbed, &Host, &Host) -> Result<()>) -> Result<Value> {
     let name = platform.settings.service.as_str();
     let (leader, from) = platform.leader(name)?;
@@ -133,7 +133,7 @@ fn agent_frozen(platform: &Platform) -> Result<Value> {
             pauses.push(pause(platform, unit, span).with_context(|| format!("{unit} for {ms} ms"))?);
         }
     }
-    // A proxy has another place once its host was down.
+    // A proxy moves when its host is marked down.
     let summary = writer.with_endpoints(&connections(platform, "write")?)?.finish()?;
     judge_losses(&summary, 500)?;
     Ok(json!({
@@ -142,7 +142,7 @@ fn agent_frozen(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// One process stands still, on the primary's host or where it leads; what the platform made of it.
+/// Freezes the primary's agent or the leading coordinator, and checks that the database is unaffected.
 fn pause(platform: &Platform, unit: &str, span: Duration) -> Result<Value> {
     let service = platform.settings.service.as_str();
     let (leader, primary) = platform.leader(service)?;
@@ -156,7 +156,7 @@ fn pause(platform: &Platform, unit: &str, span: Duration) -> Result<Value> {
     wait_well(platform)?;
     let well = resumed.elapsed().as_secs_f64();
     let down = called_down(platform, begin)?;
-    // Only the silence of its agent makes a host *down*: while a coordinator stands still, all agents beat.
+    // A frozen coordinator must not get a host marked down, because all agents still send heartbeats.
     ensure!((long && unit == AGENT) || down.is_empty(), "called down: {down:?}");
     let (now, _) = platform.leader(service)?;
     ensure!(now.slot == leader.slot, "the leading role moved from {} to {}", leader.slot, now.slot);
@@ -167,7 +167,7 @@ fn pause(platform: &Platform, unit: &str, span: Duration) -> Result<Value> {
     }))
 }
 
-/// Only the process: its host answers, and connections to it stay open.
+/// Freezes one process with SIGSTOP. Its host responds, and its connections stay open.
 fn stand_still<T>(
     host: &Host,
     unit: &str,
@@ -183,7 +183,7 @@ fn stand_still<T>(
     seen
 }
 
-/// Seconds until a change is acknowledged, and that another coordinator leads then.
+/// Checks that another coordinator takes over, and returns the seconds until a change is acknowledged.
 fn changes_without(platform: &Platform, still: &Host) -> Result<f64> {
     let begin = Instant::now();
     platform.cli.run(&["token", "host"])?;
@@ -200,15 +200,14 @@ pub(crate) fn condition<'a>(status: &'a PlatformView, host: &Host, code: &str) -
     row.conditions.iter().find(|condition| condition.code == code)
 }
 
-/// Hosts that were called down since then.
+/// The hosts that were marked down since this time.
 pub(crate) fn called_down(platform: &Platform, since: u64) -> Result<Vec<String>> {
     let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "400"])?;
     let down = events.into_iter().filter(|event| event.at.0 >= since && event.code == "host-went-down");
     Ok(down.map(|event| event.about).collect())
 }
 
-/// Start times of the containers with the database's data and with its locks. Members that keep nothing have
-/// another place as soon as their host is down.
+/// The start times of the PostgreSQL and etcd containers. Proxies are excluded, because they move when their host is down.
 pub(crate) fn databases(platform: &Platform) -> Result<BTreeMap<String, String>> {
     let service = &platform.settings.service;
     let (ours, proxies) = (format!("muster-{service}-"), format!("muster-{service}-proxy-"));
@@ -220,7 +219,7 @@ fn agent_restored(platform: &Platform) -> Result<Value> {
     platform.apply(&bootstrap::spec(platform, specs::IMAGE)?)?;
     wait_well(platform)?;
     let hosts = platform.hosts()?;
-    // Of all, since nobody knows yet which host has no leader after the update.
+    // Back up every agent, because the update moves the primary.
     hosts.iter().try_for_each(|host| while_stopped(host, KEEP))?;
     wait_well(platform)?;
     platform.apply(&bootstrap::spec(platform, specs::BEFORE)?)?;
@@ -232,12 +231,12 @@ fn agent_restored(platform: &Platform) -> Result<Value> {
     shown
 }
 
-/// The copy asks for the image from before the update.
+/// Restores an agent's backup, whose plan has the image from before the update.
 fn restored(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
     let (leader, _) = platform.leader(service)?;
     let members = platform.service(service)?.members;
-    // A leader's guard would keep it from being stopped, whatever plan its agent has.
+    // Use a replica: the primary's guard would prevent a stop under any plan.
     let replica = members.iter().find(|member| member.slot != leader.slot).context("no replica")?;
     let host = platform.testbed.host(replica.host.as_str())?;
     let newest = plan(&host)?.generation;
@@ -267,7 +266,7 @@ fn restored(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// Somebody's hand in the files of an agent that does not run.
+/// Runs a script on a host while its agent is stopped.
 fn while_stopped(host: &Host, script: &str) -> Result<()> {
     host.unit_stop(AGENT)?;
     let done = exec(host, &["sh", "-ec", script]);

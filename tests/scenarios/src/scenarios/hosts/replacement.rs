@@ -1,4 +1,4 @@
-//! A host lost for good, members replaced, a service made larger and smaller, hosts emptied.
+//! Permanent host loss, member replacement, scaling and draining, with PostgreSQL.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -46,7 +46,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "scale",
-        what: "PostgreSQL gains a member, and gives it up again while it is the primary, without a lost write",
+        what: "PostgreSQL scales out, and in again while the new member is the primary, without a lost write",
         hosts: 4,
         runs: 3,
         act: scale,
@@ -72,7 +72,7 @@ pub const SCENARIOS: &[Scenario] = &[
 const WHOLE: Duration = Duration::from_secs(180);
 const WRITER_PORT: u16 = 9_411;
 
-/// The service and everything that belongs to it.
+/// A service and its child services.
 fn family(platform: &Platform, name: &str) -> Result<Vec<ServiceView>> {
     let status = platform.status()?;
     let ours =
@@ -80,7 +80,7 @@ fn family(platform: &Platform, name: &str) -> Result<Vec<ServiceView>> {
     Ok(status.services.into_iter().filter(ours).collect())
 }
 
-/// Everything as the spec says, nothing on its way, nothing on `without`.
+/// Waits until the service and its children are healthy, have no active member on `without`, and no operation runs.
 pub(crate) fn wait_whole(
     platform: &Platform,
     name: &str,
@@ -105,7 +105,7 @@ pub(crate) fn wait_whole(
     })
 }
 
-/// A writer on a host that stays.
+/// Starts a writer on a host other than `avoid`.
 fn writer(platform: &Platform, avoid: &str) -> Result<Writer> {
     let host = platform.hosts()?.into_iter().find(|host| host.name() != avoid).context("no other host")?;
     let writer = Writer::start(host, "hosts", &connections(platform, "write")?, WRITER_PORT)?;
@@ -125,7 +125,7 @@ fn end(writer: Writer) -> Result<(u64, Value)> {
     Ok((gap, summary["acked"].clone()))
 }
 
-/// One member and its etcd member, one after the other.
+/// Replaces the primary, and then an etcd member.
 fn replace(platform: &Platform) -> Result<Value> {
     let name = platform.settings.service.as_str();
     wait_whole(platform, name, None, WHOLE)?;
@@ -148,7 +148,7 @@ fn replace(platform: &Platform) -> Result<Value> {
     Ok(json!({ "member_s": member_s, "etcd_s": etcd_s, "max_gap_ms": gap, "acked": acked }))
 }
 
-/// The host of the primary, with a member of etcd on it if there is such a member.
+/// A host with both the primary and an etcd member. Switches over if necessary.
 fn victim(platform: &Platform, name: &str) -> Result<Host> {
     let locks = platform.service(&format!("{name}-etcd"))?;
     let with_lock: BTreeSet<&str> = locks.members.iter().map(|m| m.host.as_str()).collect();
@@ -167,10 +167,10 @@ fn victim(platform: &Platform, name: &str) -> Result<Host> {
     platform.testbed.host(heir.host.as_str())
 }
 
-/// How long a lost host is waited for here, in seconds; an operator's spec says more.
+/// A short `replace_after` for tests, in seconds.
 const REPLACE_AFTER: u64 = 20;
 
-/// The service with that; gives the usual spec back.
+/// Applies the spec with `REPLACE_AFTER`, and returns the usual spec.
 pub(crate) fn impatient(platform: &Platform, name: &str) -> Result<String> {
     let usual = bootstrap::spec(platform, specs::IMAGE)?;
     let line = "    mode: ha\n";
@@ -192,7 +192,7 @@ fn host_lost(platform: &Platform) -> Result<Value> {
     host.kill()?;
     let whole = wait_whole(platform, name, Some(host.name()), Duration::from_secs(300));
     let whole_after = begin.elapsed().as_secs_f64();
-    // What comes back late must do no harm: its members are nobody any more.
+    // The host returns with replaced members, which must do no harm.
     platform.testbed.start(host.name())?;
     whole?;
     wait("the late host's members gone", WHOLE, || {
@@ -210,7 +210,7 @@ fn host_lost(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// Refused while it is up and while anything on it is wanted; booted late, its agent is refused.
+/// Removal is refused while the host has active members. After it, the host's agent is rejected.
 fn host_remove(platform: &Platform) -> Result<Value> {
     let name = platform.settings.service.as_str();
     let usual = impatient(platform, name)?;
@@ -278,14 +278,14 @@ fn scale(platform: &Platform) -> Result<Value> {
     Ok(json!({ "out_s": spans[0], "in_s": spans[1], "max_gap_ms": gap, "acked": acked }))
 }
 
-/// Makes the member in the highest slot lead, so that it has to give its role away before it leaves.
+/// Makes the highest slot the primary, so that scaling in needs a switchover.
 fn lead_from_the_top(platform: &Platform, name: &str, top: usize) -> Result<()> {
     let slot = format!("{name}/{top}");
     wait("the highest slot leads", WHOLE, || {
         if platform.leader(name)?.0.slot.to_string() == slot {
             return Ok(());
         }
-        // Only the synchronous standby can: until it is this one, another one is made to lead.
+        // Switch over to the synchronous standby until that is the wanted member.
         let roles = platform.service(name)?.members;
         let standby =
             roles.iter().find(|m| m.role.as_deref() == Some("sync_standby")).context("no standby")?;
@@ -308,7 +308,7 @@ fn drain(platform: &Platform) -> Result<Value> {
     let whole = wait_whole(platform, name, Some(host.name()), WHOLE);
     platform.cli.run(&["host", "uncordon", host.name()])?;
     whole.with_context(|| said.clone())?;
-    // An application with a member on every other host may have to stay, and says so.
+    // An app that already runs on every other host may have to stay, which must be reported.
     ensure!(out.status.success() || code_in(&out).as_deref() == Some("drain-incomplete"), "{said}");
     let left = explained?.members;
     ensure!(out.status.success() || left.iter().any(|member| member.stays), "{said}");
@@ -317,7 +317,7 @@ fn drain(platform: &Platform) -> Result<Value> {
     Ok(json!({ "drained_s": took, "stays": stays, "max_gap_ms": gap, "acked": acked }))
 }
 
-/// A second service: the first one is not touched.
+/// Uses a second service, so that the shared one is unchanged.
 fn single_to_ha(platform: &Platform) -> Result<Value> {
     let name = "grows";
     let usual = bootstrap::spec(platform, specs::IMAGE)?;

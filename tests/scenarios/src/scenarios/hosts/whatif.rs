@@ -1,4 +1,4 @@
-//! What `whatif` says beside what happens: coordinators and hosts lost, each alone and each two together.
+//! Compares the predictions of `whatif` with the real loss of each coordinator and host, and of each pair.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -29,25 +29,25 @@ pub const WHAT_IF: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// Writes before a fault: several times what an engine may lose by it.
+/// How long to write before a fault: several times what an engine may lose.
 const BEFORE: Duration = Duration::from_secs(5);
-/// Every engine has missed a lost host by then: what serves then does not stop later.
+/// The time in which every engine detects a lost host. A service that works then does not stop later.
 const MISSED: Duration = Duration::from_secs(25);
-/// Every engine that can go on without its lost hosts does so by then, on a busy machine, too.
+/// The time in which every possible failover completes, even on a busy machine.
 const TRUE_AFTER: Duration = Duration::from_secs(45);
-/// Longest wait for what was said to serve, or to be made anew.
+/// The deadline for a predicted recovery or replacement.
 const LATEST: Duration = Duration::from_secs(90);
-/// A new client tries one server after the other, two seconds each.
+/// How recent a read or write must be. A new client tries each server for two seconds.
 const LATELY: Duration = Duration::from_secs(8);
 const AGAIN: Duration = Duration::from_secs(1);
-/// Two questions after each other have the same answer by then.
+/// The deadline for two consecutive queries to agree.
 const SETTLED: Duration = Duration::from_secs(10);
-/// Hosts stay away for longer than this: what has room elsewhere is made anew there meanwhile.
+/// Shorter than each outage, so that members are replaced where there is a spare host.
 const REPLACE_AFTER: Millis = Millis::seconds(5);
 
 fn what_if(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
-    // With more of them two may be borne one after the other, and not at once.
+    // This assumes three hosts. With more, two losses may be tolerated in turn but not at once.
     wait_whole(platform)?;
     zones_are_hosts(platform)?;
     let mut matrix = Matrix::default();
@@ -63,7 +63,7 @@ fn what_if(platform: &Platform) -> Result<Value> {
     Ok(json!({ "rows": matrix, "wrong": wrong }))
 }
 
-/// Where each host is a zone of its own, the zone's loss is the host's.
+/// Checks that a host and its zone get the same prediction, since each host is its own zone.
 fn zones_are_hosts(platform: &Platform) -> Result<()> {
     for host in platform.status()?.hosts {
         wait("the same for a host and its zone", SETTLED, || {
@@ -76,7 +76,7 @@ fn zones_are_hosts(platform: &Platform) -> Result<()> {
     Ok(())
 }
 
-/// What the platform says that these losses would do.
+/// The prediction of `muster whatif` for these losses.
 pub(crate) fn predicted(platform: &Platform, what: &str, names: &[&str]) -> Result<WhatIfView> {
     platform.cli.json(&[&["whatif", what, "down"][..], names].concat())
 }
@@ -87,15 +87,15 @@ pub(crate) fn may_lose(said: &WhatIfView) -> Vec<String> {
     asynchronous.map(|service| service.service.to_string()).collect()
 }
 
-/// Nothing is said where none of them is lost.
+/// Whether the quorum is predicted to hold. The prediction omits the control plane if no coordinator is lost.
 fn changes_go_on(said: &WhatIfView) -> bool {
     said.control_plane.as_deref().is_none_or(|line| line.contains("quorum holds"))
 }
 
-/// Whether a change is taken. `muster` itself tries for ten seconds: on a busy machine another leader may take longer.
+/// Whether a change is accepted. An election on a busy machine may outlast the CLI's own ten seconds of retries.
 fn takes_changes(platform: &Platform, said: &WhatIfView) -> bool {
     let patience = if changes_go_on(said) { TRUE_AFTER } else { Duration::ZERO };
-    // A token is an entry of the log, and disturbs nobody.
+    // Creating a token is a harmless change.
     wait("a change", patience, || platform.cli.run(&["token", "host"])).is_ok()
 }
 
@@ -103,7 +103,7 @@ fn names(lost: &[Host]) -> Vec<&str> {
     lost.iter().map(Host::name).collect()
 }
 
-/// Each of them alone, the first one first, then each two together.
+/// Each single host in order, and then each pair.
 fn losses(hosts: &[Host]) -> Vec<Vec<Host>> {
     let mut all: Vec<Vec<Host>> = hosts.iter().map(|one| vec![one.clone()]).collect();
     for (at, one) in hosts.iter().enumerate() {
@@ -112,7 +112,7 @@ fn losses(hosts: &[Host]) -> Vec<Vec<Host>> {
     all
 }
 
-/// The coordinators' row of a loss: whether they take changes.
+/// The control plane's row for a loss.
 fn group(what: &'static str, names: &[&str], said: &WhatIfView, changes: bool) -> Row {
     let spare = said.control_plane.as_deref().is_none_or(|line| !line.contains(" 0 more may be lost"));
     Row {
@@ -127,7 +127,7 @@ fn group(what: &'static str, names: &[&str], said: &WhatIfView, changes: bool) -
     }
 }
 
-/// Coordinators alone, without their hosts.
+/// Tests the loss of coordinators whose hosts stay up.
 fn stop_coordinators(platform: &Platform, hosts: &[Host], matrix: &mut Matrix) -> Result<()> {
     for lost in losses(hosts) {
         all_vote(platform, hosts.len())?;
@@ -141,7 +141,7 @@ fn stop_coordinators(platform: &Platform, hosts: &[Host], matrix: &mut Matrix) -
     all_vote(platform, hosts.len()).map(drop)
 }
 
-/// Whole hosts. On the first one is a copy for which there is room elsewhere, of a service that is there only for it.
+/// Tests the loss of hosts. The first loss includes a temporary service whose replica can be replaced elsewhere.
 fn kill_hosts(platform: &Platform, mut hosts: Vec<Host>, matrix: &mut Matrix) -> Result<()> {
     let own = quick(&spec(platform)?);
     let name = format!("{}-spare", platform.settings.cache_service);
@@ -156,8 +156,8 @@ fn kill_hosts(platform: &Platform, mut hosts: Vec<Host>, matrix: &mut Matrix) ->
     Ok(())
 }
 
-/// The file, with lost members replaced after a moment. Not those of a Redis Cluster: they have room on two hosts, would
-/// stay there, and every later loss would be another one.
+/// Adds a short `replace_after` to each service except Redis. A cluster's members would move to the two remaining hosts and
+/// stay there, which would change every later loss.
 fn quick(yaml: &str) -> String {
     let mut lines = String::new();
     for line in yaml.lines() {
@@ -170,7 +170,7 @@ fn quick(yaml: &str) -> String {
     lines
 }
 
-/// Two members on three hosts.
+/// A service with two members, which leaves one host spare.
 fn spare(name: &str) -> String {
     format!(
         "  {name}:
@@ -184,7 +184,7 @@ fn spare(name: &str) -> String {
     )
 }
 
-/// Kills the host of a service's replica, and says which it was. A lost master would wait for an operator's word.
+/// Kills the host of a service's replica, and returns its name. A lost primary would need a confirmation.
 fn kill_copy(platform: &Platform, yaml: &str, service: &str, matrix: &mut Matrix) -> Result<String> {
     platform.apply(yaml)?;
     let replica = |member: &MemberView| member.role.as_deref() == Some("replica");
@@ -195,7 +195,7 @@ fn kill_copy(platform: &Platform, yaml: &str, service: &str, matrix: &mut Matrix
     Ok(copy.host.to_string())
 }
 
-/// Hosts lose power together and come back: all services, and the coordinators.
+/// Cuts the power of these hosts and restores it. Returns a row for each service, and one for the coordinators.
 fn kill(platform: &Platform, lost: &[Host]) -> Result<Vec<Row>> {
     let before = wait_whole(platform)?;
     let (hosts, names) = (platform.hosts()?, names(lost));
@@ -207,18 +207,18 @@ fn kill(platform: &Platform, lost: &[Host]) -> Result<Vec<Row>> {
     sleep(BEFORE);
     let killed = lost.iter().try_for_each(Host::kill);
     let seen = killed.and_then(|()| loss.watch(&writers, &read_at));
-    // Under full writes S3 compares its objects for minutes.
+    // Stop the writers, under which S3's heal would take minutes.
     let ended = writers.iter_mut().try_for_each(|(_, writer)| writer.end());
     platform.testbed.up(hosts.len())?;
     let rows = seen?;
     ended?;
-    // What is said to wait for its host is whole once that is back, or the run ends here.
+    // This also checks the prediction that a service recovers when its host returns.
     wait_whole(platform)?;
     end(writers, &may_lose(&loss.said))?;
     Ok(rows)
 }
 
-/// Hosts without power, and what was known before.
+/// The lost hosts, with the prediction and the status from before.
 struct Loss<'a> {
     platform: &'a Platform,
     said: WhatIfView,
@@ -234,25 +234,25 @@ struct Watched<'a> {
     reader: Reader,
 }
 
-/// What becomes of a service while hosts are away.
+/// The observed state of a service during a loss.
 struct Seen {
     writes: bool,
     reads: bool,
-    /// Members from before that are left.
+    /// The number of original members that still serve.
     copies: usize,
-    /// How long after the loss everything that was lost ran elsewhere.
+    /// The time until all lost members were replaced, if they were.
     anew: Option<Millis>,
 }
 
 impl Loss<'_> {
-    /// Looks until everything is as it was said, or the time is over in which that must have come true.
+    /// Polls until all predictions have come true, or the deadline passes.
     fn watch(&self, writers: &[(String, Writer)], read_at: &[Vec<String>]) -> Result<Vec<Row>> {
         let (begin, since) = (Instant::now(), Timestamp(now_ms()));
         let changes = takes_changes(self.platform, &self.said);
         let all_serve = self.said.services.iter().all(|said| said.writes && said.reads);
         let span = if all_serve { MISSED } else { TRUE_AFTER };
         sleep(span.saturating_sub(LATELY + begin.elapsed()));
-        // New clients: old ones may have sessions that outlive what new ones need.
+        // Use new readers, because an old session may work where a new connection does not.
         let all = writers.iter().zip(read_at).map(|((name, writer), at)| self.watched(name, writer, at));
         let all: Vec<Watched<'_>> = all.collect::<Result<_>>()?;
         sleep(LATELY);
@@ -280,7 +280,7 @@ impl Loss<'_> {
         })
     }
 
-    /// `now` is absent where too few coordinators are left to say anything.
+    /// Observes one service. `now` is `None` without a quorum.
     fn look(&self, one: &Watched<'_>, now: Option<&PlatformView>, since: Timestamp) -> Result<Seen> {
         let now = now.and_then(|now| now.services.iter().find(|service| service.name == one.before.name));
         let (lost, left): (Vec<&MemberView>, Vec<&MemberView>) =
@@ -291,15 +291,15 @@ impl Loss<'_> {
         };
         Ok(Seen {
             writes: is_recent(&one.writer.acknowledged()?),
-            // It has a file once it read something.
+            // Its log exists only after the first successful read.
             reads: one.reader.reads().is_ok_and(|all| is_recent(&all)),
             copies: left.into_iter().filter(|member| serves(member)).count(),
-            // Nothing gets another place without the coordinators.
+            // Nothing is replaced without a quorum.
             anew: now.and_then(|now| made_anew(&lost, now)).map(|at| at.since(since)),
         })
     }
 
-    /// By its host's own engine.
+    /// Whether Docker on the member's host lists it as running.
     fn runs(&self, member: &MemberView) -> bool {
         self.platform.testbed.host(member.host.as_str()).and_then(|host| container(&host, member)).is_ok()
     }
@@ -331,7 +331,7 @@ fn is_recent(times: &[u64]) -> bool {
     u128::from(lately.0) < LATELY.as_millis()
 }
 
-/// When the last one of these had a successor that serves; absent = one has none.
+/// When the last replacement of these members started, or `None` if one has no ready replacement.
 fn made_anew(lost: &[&MemberView], now: &ServiceView) -> Option<Timestamp> {
     let successor = |old: &&MemberView| {
         let new = now.members.iter().find(|m| m.slot == old.slot && m.member != old.member && m.ready)?;
@@ -341,18 +341,18 @@ fn made_anew(lost: &[&MemberView], now: &ServiceView) -> Option<Timestamp> {
     all?.into_iter().max()
 }
 
-/// How long after a loss it is said to be made anew elsewhere; absent = the host is waited for.
+/// The predicted delay of a replacement, or `None` if the service waits for its host.
 fn due(said: &str) -> Option<Millis> {
     let when = said.strip_prefix("elsewhere, ")?;
     let after = when.strip_prefix("after ").and_then(|span| span.parse::<Span>().ok());
     Some(after.map_or(Millis(0), |span| span.0))
 }
 
-/// What is not made anew elsewhere is whole once its hosts are back: that is waited for.
+/// Compares the predicted repair with the observed one. Recovery on the host's return is checked in `kill`.
 fn whole_again(said: &str, anew: Option<Millis>) -> Cell {
     let seen = anew.map_or_else(|| "with its host".to_owned(), |took| format!("elsewhere, after {took}"));
     match due(said) {
-        // The hosts were back before.
+        // The hosts return before this delay ends.
         Some(due) if due > REPLACE_AFTER => Cell::unseen(said),
         Some(due) => Cell::judged(said, seen, anew.is_some_and(|took| took >= due)),
         None => Cell::judged(said, seen, anew.is_none()),

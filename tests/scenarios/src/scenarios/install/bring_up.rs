@@ -1,4 +1,4 @@
-//! The first steps and the last: bring-up, an application, an apply whose leader dies, and nothing left behind.
+//! Creating a platform with an app, an apply during a leader change, and the final teardown.
 
 use std::io::Write as _;
 use std::process::Stdio;
@@ -14,7 +14,7 @@ use crate::platform::Platform;
 use crate::scenarios::postgres::bootstrap;
 use crate::specs;
 
-/// Hosts, coordinators, agents; an application applied; its status, its logs, programs inside it.
+/// Creates the platform, applies an app, and checks its status, logs and `exec`.
 pub fn up(platform: &Platform) -> Result<Value> {
     platform.up()?;
     let settings = &platform.settings;
@@ -22,7 +22,7 @@ pub fn up(platform: &Platform) -> Result<Value> {
     let app = platform.wait_healthy(settings.app.as_str(), Duration::from_secs(60))?;
     ensure!(app.members.len() == 2, "{} members", app.members.len());
     let slot = app.members[0].slot.to_string();
-    // The probe asks for the page every second, and the server logs each answer.
+    // The probe requests the page every second, and the server logs each response.
     wait("logs of the application", Duration::from_secs(20), || {
         let logs = platform.cli.run(&["logs", &slot, "--tail", "20"])?;
         ensure!(logs.contains("response:200"), "logs of {slot}: {logs:?}");
@@ -32,7 +32,7 @@ pub fn up(platform: &Platform) -> Result<Value> {
     Ok(json!({ "members": app.members.len() }))
 }
 
-/// More output than an agent's answers hold, and the way in.
+/// Checks that `exec` streams more output than a task's result could hold, and forwards standard input.
 fn program_inside(platform: &Platform, slot: &str) -> Result<()> {
     let long = platform.cli.run(&["exec", slot, "--", "seq", "100000"])?;
     ensure!(long.lines().count() == 100_000 && long.ends_with("\n100000\n"), "{} bytes came", long.len());
@@ -44,7 +44,7 @@ fn program_inside(platform: &Platform, slot: &str) -> Result<()> {
     Ok(())
 }
 
-/// A page that nobody had before, beside whatever is there: a file without the database would ask to remove it.
+/// A spec that gives the app a new page. It includes the database if the platform has one.
 fn another_page(platform: &Platform) -> Result<String> {
     let (settings, page) = (&platform.settings, format!("of {}", now_ms()));
     if platform.status()?.services.iter().any(|service| service.name == settings.service) {
@@ -53,7 +53,7 @@ fn another_page(platform: &Platform) -> Result<String> {
     Ok(specs::platform(settings, &[specs::app(settings, 3, &page)]))
 }
 
-/// The coordinator that leads is killed while an apply goes on; the apply ends well.
+/// Kills the leading coordinator during an apply, which must still succeed.
 pub fn leader_killed_in_apply(platform: &Platform) -> Result<Value> {
     let settings = &platform.settings;
     let before = platform.leading_coordinator()?;
@@ -72,7 +72,7 @@ pub fn leader_killed_in_apply(platform: &Platform) -> Result<Value> {
     Ok(json!({ "apply_s": took, "leader_before": before.name(), "leader_after": after.name() }))
 }
 
-/// Everything of ours goes: processes, namespaces, mounts, cgroups, rules, links, routes.
+/// Removes the testbed, and checks for leftover processes, namespaces, mounts, cgroups, rules, links and routes.
 pub fn down(platform: &Platform) -> Result<Value> {
     platform.testbed.down(false, false)?;
     let left = leftovers(platform.testbed.config()).context("looking for leftovers")?;

@@ -1,4 +1,4 @@
-//! A host that joins, carries a member with data, leaves, and is as it was before.
+//! A host joins, runs a stateful member and is uninstalled. It must end in its original state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;
@@ -27,7 +27,7 @@ const WHOLE: Duration = Duration::from_secs(180);
 const READY: Duration = Duration::from_secs(60);
 const SETTLES: Duration = Duration::from_secs(5);
 
-/// What is compared, each line by line: its name and the command that lists it.
+/// The compared aspects of a host, each with the command that lists it.
 const TRACES: &[(&str, &str)] = &[
     ("containers", "docker ps -a --format '{{.Names}}'"),
     ("volumes", "docker volume ls -q"),
@@ -40,7 +40,7 @@ const TRACES: &[(&str, &str)] = &[
     ("settings", "sysctl net.ipv4.ip_forward"),
 ];
 
-/// Lines by what they are of.
+/// The output lines for each aspect.
 type Traces = BTreeMap<&'static str, BTreeSet<String>>;
 
 fn uninstall(platform: &Platform) -> Result<Value> {
@@ -48,7 +48,7 @@ fn uninstall(platform: &Platform) -> Result<Value> {
     let members = platform.wait_healthy(name, WHOLE)?.members.len();
     let booted = platform.testbed.up(platform.settings.hosts + 1)?;
     let host = booted.last().context("no host")?;
-    // Addresses of its own come a moment after a device does.
+    // A device's automatic addresses appear with a delay.
     sleep(SETTLES);
     let before = traces(host)?;
     join(platform, host)?;
@@ -80,12 +80,12 @@ fn uninstall(platform: &Platform) -> Result<Value> {
     ensure!(left.is_empty(), "{} differences: {left:#?}", left.len());
     let again = exec(host, &words(&["--yes", "--volumes"]))?;
     ensure!(again.contains("nothing to remove on this host"), "a second time it says {again}");
-    // Other items take every host that there is for one of the platform's.
+    // Other scenarios assume that every emulated host belongs to the platform.
     platform.testbed.remove(host)?;
     Ok(json!({ "differences": left.len(), "while_it_served": during, "took_s": took }))
 }
 
-/// Makes it one of the platform's hosts, and waits until it is ready.
+/// Joins a host, and waits until it is ready.
 pub fn join(platform: &Platform, host: &Host) -> Result<()> {
     platform.join_agent(host)?;
     wait("the new host", READY, || {
@@ -100,7 +100,7 @@ fn words<'a>(more: &[&'a str]) -> Vec<&'a str> {
     ["muster-agent", "uninstall"].into_iter().chain(more.iter().copied()).collect()
 }
 
-/// Until the service has so many members, so many of them on the host.
+/// Scales a service to `members`, and waits until it is healthy with `here` of them on this host.
 pub fn scale(platform: &Platform, host: &Host, name: &str, members: usize, here: usize) -> Result<()> {
     platform.cli.run(&["--yes", "service", "scale", name, &members.to_string()])?;
     wait("the number of members", WHOLE, || {
@@ -121,7 +121,7 @@ fn traces(host: &Host) -> Result<Traces> {
     Ok(all)
 }
 
-/// What is there and was not, and what is not there any more.
+/// The lines that were added or removed.
 fn differences(before: &Traces, after: &Traces) -> Vec<String> {
     let mut found = Vec::new();
     for (what, now) in after {

@@ -1,4 +1,4 @@
-//! Muster's own programs are exchanged for newer ones, host by host, while every engine is written to.
+//! Upgrades and downgrades of Muster's binaries, host by host, under writes to every engine.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -61,7 +61,7 @@ pub const OVER_SSH: &[Scenario] = &[Scenario {
     ..Scenario::DEFAULT
 }];
 
-/// On a platform with PostgreSQL alone, which this version made.
+/// Runs on a PostgreSQL platform that this version created.
 pub const MIDWAY: Scenario = Scenario {
     name: "upgrade-midway",
     what: "a rolling update of PostgreSQL completes without loss while the coordinators are downgraded and upgraded again",
@@ -74,7 +74,7 @@ pub const MIDWAY: Scenario = Scenario {
 const IMAGES: &[&str] = &["mariadb-11", "minio", "redis-8"];
 const CLIENT: &str = "client";
 const SOON: Duration = Duration::from_secs(60);
-/// Time in which a newer program would have started a container again.
+/// Long enough for new binaries to restart a container, if they were going to.
 pub const WATCHED: Duration = Duration::from_secs(15);
 /// Exit code of `muster upgrade`.
 const STEPS_LEFT: i32 = 2;
@@ -83,7 +83,7 @@ const PROGRAMS: &str = "/usr/local/lib/muster";
 pub const COORDINATOR: &str = "muster-coordinator";
 pub const AGENT: &str = "muster-agent";
 
-/// As an operator would copy it there: a program that runs goes on with its old file.
+/// Replaces a binary by renaming, so that a running process keeps the old file.
 pub fn install(host: &Host, from: &Path, program: &str) -> Result<()> {
     let source = from.join(program);
     let file = File::open(&source).with_context(|| format!("reading {}", source.display()))?;
@@ -262,7 +262,7 @@ pub fn all_answer(platform: &Platform) -> Result<()> {
     Ok(())
 }
 
-/// The present run of a host's agent.
+/// The current run ID of a host's agent.
 fn run_of(platform: &Platform, host: &Host) -> Result<String> {
     let hosts: Vec<HostView> = platform.cli.json(&["host", "ls"])?;
     let view = hosts.into_iter().find(|view| view.name.as_str() == host.name());
@@ -288,7 +288,7 @@ fn exchange_coordinators(platform: &Platform, programs: &Path) -> Result<()> {
     wait_whole(platform).map(drop)
 }
 
-/// The hosts of one program, in the order that `muster upgrade` gives for a version that nobody runs.
+/// The hosts with this daemon, in the order in which `muster upgrade` would upgrade them.
 fn in_order(platform: &Platform, program: &str) -> Result<Vec<Host>> {
     let out = platform.cli.output(&["-o", "json", "upgrade", "--to", "another"])?;
     ensure!(out.status.code() == Some(STEPS_LEFT), "muster upgrade: {out:?}");
@@ -300,7 +300,7 @@ fn in_order(platform: &Platform, program: &str) -> Result<Vec<Host>> {
     Ok(hosts)
 }
 
-/// With these programs.
+/// Restarts the coordinators one by one with the binary from this directory.
 fn restart_coordinators(platform: &Platform, programs: &Path) -> Result<()> {
     for host in &wait("the order", SOON, || in_order(platform, COORDINATOR))? {
         install(host, programs, COORDINATOR)?;
@@ -310,7 +310,7 @@ fn restart_coordinators(platform: &Platform, programs: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A change that needs both, as an operator would make it afterwards.
+/// Restarts a service, to check that coordinators and agents still work together. Returns its name.
 fn change(platform: &Platform) -> Result<Name> {
     let service = platform.status()?.services.into_iter().next().context("no service")?.name;
     platform.cli.run(&["--yes", "service", "restart", service.as_str()])?;
@@ -318,7 +318,7 @@ fn change(platform: &Platform) -> Result<Name> {
     Ok(service)
 }
 
-/// Agents first: the newer ones read what older coordinators write.
+/// Upgrades agents first, because newer agents understand older coordinators.
 fn upgrade(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
     let newer = platform.testbed.config().bin_dir.clone();
@@ -338,7 +338,7 @@ fn upgrade(platform: &Platform) -> Result<Value> {
     )
 }
 
-/// The other way round: newer agents read what older coordinators write, too. Both versions must have the same state format.
+/// Downgrades coordinators first, for the same reason. Both versions must have the same state format.
 fn downgrade(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
     let (newer, earlier) = (platform.testbed.config().bin_dir.clone(), releases::binaries("same-format")?);
@@ -374,7 +374,7 @@ fn midway(platform: &Platform) -> Result<Value> {
                 .and_then(|_| restart_coordinators(platform, &earlier))
                 .and_then(|()| step_after(platform, 0))
                 .and_then(|down| Ok([down, step_after(platform, down)?]));
-            // Whatever came of it.
+            // Restore the binaries even after a failure.
             let back = restart_coordinators(platform, &newer);
             there.and_then(|steps| back.map(|()| steps))
         },
@@ -384,7 +384,7 @@ fn midway(platform: &Platform) -> Result<Value> {
     Ok(json!({ "earlier_from_step": down, "earlier_until_step": up, "writes": samples(&summary) }))
 }
 
-/// Waits until the database's update runs and has more than so many steps behind it; how many.
+/// Waits until the database's running update has logged more than `steps` steps, and returns their number.
 fn step_after(platform: &Platform, steps: usize) -> Result<usize> {
     wait(&format!("an update that runs, beyond step {steps}"), SOON, || {
         let operations = platform.status()?.operations;

@@ -1,4 +1,4 @@
-//! Two members of a Galera cluster and an arbitrator on a third host: what each of the three may lose.
+//! A Galera cluster with two members and an arbitrator, under faults and updates.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -18,10 +18,9 @@ use crate::suite::Scenario;
 use crate::writer::{Writer, connections_of};
 
 const WHOLE: Duration = Duration::from_secs(240);
-/// Longer than the engine's own detection of a lost member.
+/// Longer than Galera's failure timeout.
 const DARK: Duration = Duration::from_secs(25);
 
-/// Every one of them, in the order of the test run.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-two-kill-host",
@@ -50,7 +49,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Its own name: a service of three members would have to shrink.
+/// Differs from the three-member service's name, which would otherwise have to shrink.
 fn name(platform: &Platform) -> String {
     format!("{}-two", platform.settings.mariadb)
 }
@@ -81,7 +80,7 @@ services:
     )
 }
 
-/// A platform with the service, healthy; one with other services is taken down first.
+/// Creates the service, and waits until it is healthy. A platform with other services is destroyed first.
 ///
 /// # Errors
 /// It does not come up.
@@ -97,7 +96,7 @@ pub fn prepare(platform: &Platform) -> Result<()> {
     whole(platform).map(drop)
 }
 
-/// Both members and the arbitrator, each on a host of its own, one history.
+/// Waits until both members and the arbitrator are healthy on separate hosts. Returns them, the arbitrator last.
 fn whole(platform: &Platform) -> Result<Vec<MemberView>> {
     let members = platform.wait_healthy(&name(platform), WHOLE)?.members;
     let third = platform.wait_healthy(&arbitrator(platform), WHOLE)?.members;
@@ -108,7 +107,7 @@ fn whole(platform: &Platform) -> Result<Vec<MemberView>> {
     Ok(members.into_iter().chain(third).collect())
 }
 
-/// A writer where neither the writing member is nor the arbitrator, and where these two are.
+/// Starts a client on the other member's host. Also returns the hosts of Galera's writer and of the arbitrator.
 fn writing(platform: &Platform, run: &str) -> Result<(Writer, Host, Host)> {
     let all = whole(platform)?;
     let (leader, at) = platform.leader(&name(platform))?;
@@ -122,7 +121,7 @@ fn writing(platform: &Platform, run: &str) -> Result<(Writer, Host, Host)> {
     Ok((writer, at, platform.testbed.host(third.host.as_str())?))
 }
 
-/// Cuts a host's power for long enough to be noticed; what the longest pause was until it is whole again.
+/// Cuts a host's power until Galera notices. Returns the longest write gap until the service has recovered.
 fn dark(platform: &Platform, host: &Host, writer: &Writer) -> Result<u64> {
     let before = writer.acknowledged()?.len();
     host.kill()?;

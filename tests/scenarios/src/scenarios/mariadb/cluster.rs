@@ -1,4 +1,4 @@
-//! A Galera cluster from one YAML file: made, broken in several ways, changed, and what a client saw of it.
+//! A Galera cluster under faults and planned changes, as a client sees it.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -19,13 +19,12 @@ use crate::suite::{Effect, Scenario};
 use crate::witnesses::Witnesses;
 use crate::writer::{Writer, connections_of, judge_losses};
 
-/// Longest time until the service is as its spec says.
+/// The deadline for the service to become healthy.
 const WHOLE: Duration = Duration::from_secs(240);
 const DOCKER: Duration = Duration::from_secs(200);
-/// Where a member says how it is.
+/// The port of a member's status endpoint.
 const CHECK_PORT: u16 = 9200;
 
-/// Every one of them, in the order of the test run.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mariadb-create",
@@ -135,7 +134,7 @@ pub const SCENARIOS: &[Scenario] = &[
         act: crate::scenarios::security::tls::mariadb,
         ..Scenario::DEFAULT
     },
-    // After all that expect the usual image: it leaves another one.
+    // It changes the image, so it follows the scenarios that expect the usual one.
     Scenario {
         name: "mariadb-rolling-update",
         what: "a Galera cluster is updated to another image under writes, without loss or a write gap above 5 s",
@@ -151,13 +150,13 @@ pub const SCENARIOS: &[Scenario] = &[
     super::quorum_loss::HOSTS,
 ];
 
-/// A platform with the service, healthy; one with other services is taken down first.
+/// Creates the service, and waits until it is healthy. A platform with other services is destroyed first.
 ///
 /// # Errors
 /// It does not come up.
 pub fn prepare(platform: &Platform) -> Result<()> {
     let name = &platform.settings.mariadb;
-    // What it brings along is called after it, and after nobody else.
+    // Child services, such as the proxies, belong to it.
     let ours = |s: &ServiceView| s.name == *name || s.owner.as_ref() == Some(name);
     if platform.status().is_ok_and(|status| !status.services.iter().all(ours)) {
         platform.testbed.down(false, false)?;
@@ -167,7 +166,7 @@ pub fn prepare(platform: &Platform) -> Result<()> {
     healthy(platform).map(drop)
 }
 
-/// The spec of a run without changes of its own.
+/// The spec with the default image.
 pub fn usual(platform: &Platform) -> String {
     spec(platform, specs::MARIADB)
 }
@@ -195,7 +194,7 @@ pub fn healthy(platform: &Platform) -> Result<ServiceView> {
     platform.wait_healthy(platform.settings.mariadb.as_str(), WHOLE)
 }
 
-/// What a member says of itself, asked on its host.
+/// Fetches a member's status endpoint from its host.
 fn said(platform: &Platform, member: &MemberView) -> Result<Value> {
     let host = platform.testbed.host(member.host.as_str())?;
     let address = member.addresses.values().next().context("no address")?;
@@ -204,7 +203,7 @@ fn said(platform: &Platform, member: &MemberView) -> Result<Value> {
     serde_json::from_str(&out).with_context(|| format!("{} said {out}", member.slot))
 }
 
-/// The one history and view size that all members are in.
+/// Checks that all members are synced in one complete view, and returns the cluster's UUID.
 pub fn history(platform: &Platform, service: &ServiceView) -> Result<String> {
     let mut found = Vec::new();
     for member in &service.members {
@@ -217,7 +216,7 @@ pub fn history(platform: &Platform, service: &ServiceView) -> Result<String> {
     Ok(found.remove(0))
 }
 
-/// One `apply`, then healthy: one writer, all in step and in one history.
+/// One `apply` must give three synced members with one writer.
 fn create(platform: &Platform) -> Result<Value> {
     platform.testbed.down(false, false)?;
     platform.up()?;
@@ -230,7 +229,7 @@ fn create(platform: &Platform) -> Result<Value> {
     Ok(json!({ "healthy_after_s": took, "history": history(platform, &service)? }))
 }
 
-/// A writer on a host that clients' writes do not go to, the member that they go to, and its host.
+/// Starts a client on another host than Galera's writer. Also returns that member and its host.
 pub fn writing(platform: &Platform, name: &str) -> Result<(Writer, MemberView, Host)> {
     healthy(platform)?;
     let service = platform.settings.mariadb.as_str();
@@ -243,18 +242,18 @@ pub fn writing(platform: &Platform, name: &str) -> Result<(Writer, MemberView, H
     Ok((writer, leader, at))
 }
 
-/// The members of what the service brings along in front of it.
+/// The members of the service's proxies.
 pub fn proxies(platform: &Platform) -> Result<Vec<MemberView>> {
     let is_ours = |service: &ServiceView| service.owner.as_ref() == Some(&platform.settings.mariadb);
     Ok(platform.status()?.services.into_iter().filter(is_ours).flat_map(|proxy| proxy.members).collect())
 }
 
-/// A client for each proxy. At its own address every member would take writes: nobody is given those.
+/// A witness for each proxy. Every member would accept direct writes, but clients do not get their addresses.
 pub fn witnesses(platform: &Platform, lost: Option<&Host>) -> Result<Witnesses> {
     Witnesses::start(platform, ("mariadb", platform.settings.mariadb.as_str()), &proxies(platform)?, lost)
 }
 
-/// Stops the writer and judges what it saw: nothing acknowledged is lost, and no gap was longer.
+/// Stops the writer, checks its losses and its longest gap, and returns its samples.
 pub fn judged(writer: Writer, acked_min: u64, gap_max_ms: u64) -> Result<Value> {
     sleep(Duration::from_secs(3));
     let summary = writer.finish()?;
@@ -350,12 +349,12 @@ fn switchover(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// As after a change of its file. Sessions that are open stay with the process before, which checks nobody any more.
+/// Reloads HAProxy. Open sessions stay with the old process, which no longer runs health checks.
 fn reload(platform: &Platform, proxy: &MemberView) -> Result<()> {
     let host = platform.testbed.host(proxy.host.as_str())?;
     let id = container(&host, proxy)?;
     host.docker(&["kill", "--signal", "USR2", &id], DOCKER)?;
-    // Until the new process has asked every member.
+    // Wait until the new process has checked every member.
     sleep(Duration::from_secs(2));
     let processes = host.docker(&["top", &id, "-o", "pid"], DOCKER)?.lines().count() - 1;
     ensure!(processes >= 3, "no process stayed with sessions of before: {processes} with the master");
@@ -397,7 +396,7 @@ fn broken_image(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// All are back in the same history, with every acknowledged row.
+/// Checks that the cluster recovers with the same UUID and every acknowledged row.
 fn back_in(platform: &Platform, before: &str, writer: Writer) -> Result<Value> {
     let begin = Instant::now();
     sleep(Duration::from_secs(4));
@@ -426,7 +425,7 @@ fn kill_all(platform: &Platform) -> Result<Value> {
     back_in(platform, &before, writer)
 }
 
-/// The second one goes before the first was put out of the view.
+/// The delay between the two kills, shorter than the first member's eviction.
 const STAGGER: Duration = Duration::from_millis(1_500);
 
 fn kill_pair(platform: &Platform) -> Result<Value> {
@@ -440,7 +439,7 @@ fn kill_pair(platform: &Platform) -> Result<Value> {
     back_in(platform, &before, writer)
 }
 
-/// Stops every member's server in order, while no agent could start one again.
+/// Stops all agents, and then shuts down each member cleanly.
 pub fn stop_all(platform: &Platform, service: &ServiceView) -> Result<()> {
     for host in platform.hosts()? {
         host.unit_stop("muster-agent")?;
@@ -480,7 +479,7 @@ fn cold_start(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Puts the database of another cluster into a stopped member's volume, its own aside.
+/// Replaces a stopped member's data with a new cluster's, and keeps the original.
 pub const EXCHANGE: &str = "set -e
 mv /data/mysql /data/kept
 mv /data/history /data/kept-history
@@ -488,13 +487,13 @@ mariadb-install-db --defaults-file=/muster/mariadb.cnf --skip-test-db --wsrep-on
 timeout -s TERM 15 mariadbd --defaults-file=/muster/mariadb.cnf --wsrep-new-cluster --wsrep-node-address=127.0.0.1 \
   --wsrep-provider-options='gmcast.listen_addr=tcp://127.0.0.1:4567' || true
 grep -q '^seqno: *[0-9]' /data/mysql/grastate.dat";
-/// Puts its own back.
+/// Restores the original data.
 const BACK: &str = "rm -r /data/mysql && mv /data/kept /data/mysql && mv /data/kept-history /data/history";
 
-/// Prints the history of a stopped member's data.
+/// Prints the cluster UUID of a stopped member's data.
 pub const HISTORY_OF: &str = "sed -n 's/^uuid: *//p' /data/mysql/grastate.dat";
 
-/// Runs a command on the volume of a member whose container is stopped, by its own image and user.
+/// Runs a command on a stopped member's volume, with its image and user.
 pub fn on_volume(host: &Host, container: &str, command: &str) -> Result<String> {
     let from = [
         "run",
@@ -540,7 +539,7 @@ fn foreign_volume(platform: &Platform) -> Result<Value> {
         Ok(now.detail.clone())
     })?;
     sleep(Duration::from_secs(10));
-    // What is there is what was put there.
+    // The foreign data must be intact.
     let kept = stopped(&format!("{HISTORY_OF}; {BACK}"))?;
     ensure!(kept.trim() == theirs, "overwritten: it has {kept}");
     let service = healthy(platform)?;

@@ -1,4 +1,4 @@
-//! A Galera cluster of which too little is left, or whose volumes tell two stories: nothing begins before an operator looked.
+//! A Galera cluster that has lost its majority, or has volumes of two clusters, bootstraps only after a confirmation.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -40,7 +40,7 @@ pub const HISTORIES: Scenario = Scenario {
 const WHOLE: Duration = Duration::from_secs(300);
 const PATIENCE: &str = "40s";
 
-/// A majority of coordinators outlives any two hosts.
+/// Grows to five coordinators, whose quorum survives the loss of any two hosts.
 fn five_coordinators(platform: &Platform) -> Result<Vec<Host>> {
     let hosts = platform.hosts()?;
     hosts[3..5].iter().try_for_each(|host| platform.join_coordinator(host))?;
@@ -48,7 +48,7 @@ fn five_coordinators(platform: &Platform) -> Result<Vec<Host>> {
     Ok(hosts)
 }
 
-/// The service, whose lost members are given up soon.
+/// The spec with a short `replace_after`.
 fn impatient(platform: &Platform) -> String {
     usual(platform).replace("    mode: ha\n", &format!("    mode: ha\n    replace_after: {PATIENCE}\n"))
 }
@@ -70,7 +70,7 @@ fn hosts_lost(platform: &Platform) -> Result<Value> {
         platform.testbed.host(member.host.as_str())?.kill()?;
     }
     let shown = begun_anew(platform, lost[0].host.as_str());
-    // They come back to a cluster that went on without them.
+    // The hosts return after their members were replaced.
     for member in &lost {
         platform.testbed.start(member.host.as_str())?;
     }
@@ -79,12 +79,12 @@ fn hosts_lost(platform: &Platform) -> Result<Value> {
     samples["writes"] = judged(writer.with_endpoints(&now)?, 100, 600_000)?;
     let service = healthy(platform)?;
     ensure!(history(platform, &service)? == before, "another history");
-    // The others of this table want three coordinators.
+    // The other scenarios of this table expect three coordinators.
     platform.testbed.down(false, false)?;
     Ok(samples)
 }
 
-/// Asked, answered, and whole again on other hosts.
+/// Confirms the bootstrap, and waits until the service is healthy on other hosts.
 fn begun_anew(platform: &Platform, lost_host: &str) -> Result<Value> {
     let begin = Instant::now();
     let question = asked(platform, &["mariadb-volumes-excluded"], lost_host)?;
@@ -98,7 +98,7 @@ fn begun_anew(platform: &Platform, lost_host: &str) -> Result<Value> {
         Ok(())
     })?;
     let serves_s = said.elapsed().as_secs_f64();
-    // Where more than a third of all hosts went down together, nothing would be replaced until they return.
+    // Two of six hosts are not more than a third, so no mass-failure hold blocks the replacements.
     healthy(platform)?;
     Ok(json!({
         "question": question.step, "asked_after_s": asked_s, "serves_after_word_s": serves_s,

@@ -1,4 +1,4 @@
-//! Who reaches what: from containers in every network, on the target's host and on another, at every port of every member.
+//! Probes every port of PostgreSQL's members from apps in two networks, on the same host and on others.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -28,7 +28,7 @@ const PORTS: &[Port] = &[
     Port { of: "-proxy", port: 5001, open_to_clients: true },
 ];
 
-/// From `dbclient` (in the database's network) only client ports answer; from `outsider` (in another) none does.
+/// `dbclient`, in the database's network, must reach only the client ports. `outsider` must reach none.
 pub fn audiences(platform: &Platform) -> Result<Value> {
     let status = platform.status()?;
     let mut tried = 0;
@@ -56,7 +56,7 @@ pub fn audiences(platform: &Platform) -> Result<Value> {
     Ok(json!({ "combinations": tried, "wrong": 0, "logins": login }))
 }
 
-/// An application finds a service that it uses by its name, and no other.
+/// Checks that only an app that uses the service reaches it by name.
 fn names(platform: &Platform, status: &PlatformView) -> Result<()> {
     let service = platform.settings.service.as_str();
     for (client, knows) in [("dbclient", true), ("outsider", false)] {
@@ -101,10 +101,10 @@ fn matrix(
     Ok((tried, wrong))
 }
 
-/// Name of a member's container.
+/// The ID of a member's running container.
 ///
 /// # Errors
-/// It is not there.
+/// It has none.
 pub fn container(host: &Host, member: &MemberView) -> Result<String> {
     let filter = format!("label=muster.member={}", member.member);
     let out = host.docker(&["ps", "-q", "--filter", &filter], Duration::from_secs(20))?;
@@ -112,24 +112,24 @@ pub fn container(host: &Host, member: &MemberView) -> Result<String> {
     id.with_context(|| format!("{} has no running container on {}", member.slot, host.name()))
 }
 
-/// Whether somebody in a container gets an answer there.
+/// Whether a TCP connection from a container succeeds.
 ///
 /// # Errors
-/// The container cannot be asked.
+/// `docker` cannot be run.
 pub fn reaches(host: &Host, container: &str, address: &str, port: u16) -> Result<bool> {
     let command = format!("nc -w 1 {address} {port} </dev/null >/dev/null");
     let out = host.docker_command(&["exec", container, "sh", "-c", &command]).output()?;
     Ok(out.status.success())
 }
 
-/// The application's user gets in with its password, and the superuser from nowhere outside.
+/// Checks that the app's user can log in, and that a wrong password and the superuser's name are rejected.
 fn logins(platform: &Platform, status: &PlatformView) -> Result<BTreeMap<&'static str, bool>> {
     let urls = crate::writer::connections(platform, "write")?;
     let url = &urls.first().context("no connection string")?.replace(crate::writer::CA, "/muster/ca.pem");
     let service = platform.settings.service.as_str();
     let member = members(status, service)?.into_iter().next().context("no member")?;
     let host = platform.testbed.host(member.host.as_str())?;
-    // psql is in the database's image; it is run in a member's container, but through the proxy's address.
+    // Only the database's image has psql, so it runs in a member and connects through a proxy.
     let inside = container(&host, &member)?;
     let psql = |url: &str| -> Result<bool> {
         let words = ["exec", &inside, "/usr/lib/postgresql/17/bin/psql", url, "-w", "-tAc", "select 1"];

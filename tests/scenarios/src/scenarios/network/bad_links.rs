@@ -1,4 +1,4 @@
-//! Links between the hosts on which packets are late, overtake each other and arrive twice: nothing may come of it.
+//! Delayed, reordered and duplicated packets between hosts must cause no failover.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -27,14 +27,14 @@ pub const BAD_LINKS: Scenario = Scenario {
 };
 
 const LINKS: BadLinks = BadLinks { delay_ms: 75, jitter_ms: 50, duplicate_percent: 5 };
-/// The coordinators' timings for such links, and where each has its own.
+/// The coordinators' timings preset for such links, and the file that stores it.
 const WIDE: &str = "wan";
 const NODE: &str = "/var/lib/muster/coordinator/identity/node.json";
-/// As long as PostgreSQL's lock lasts without its holder; the last measuring adds to it.
+/// The minimum duration of the fault: the TTL of PostgreSQL's leader lock.
 const SPELL: Duration = Duration::from_secs(20);
-/// Between two changes of the operator.
+/// The pause between the operator's changes.
 const BETWEEN: Duration = Duration::from_secs(1);
-/// A row a second: each waits for its standby's word.
+/// Only one row per second is required, because each commit waits for the standby.
 const ROWS_MIN: usize = 20;
 
 fn bad_links(platform: &Platform) -> Result<Value> {
@@ -43,7 +43,7 @@ fn bad_links(platform: &Platform) -> Result<Value> {
     let (leader, _) = platform.leader(name)?;
     let (before, begin) = (all_starts(&hosts)?, now_ms());
     let witnesses = Witnesses::of_postgres(platform, None)?;
-    // By the usual timings a heartbeat is given up before its answer comes: changes may be refused, and no more may come of that.
+    // With the default timings Raft heartbeats time out. Changes may be refused, but nothing else may happen.
     let (usual, first) = spell(platform)?;
     let (wide, second) = with_wide_timings(platform, || spell(platform))?;
     wait_well(platform)?;
@@ -66,7 +66,7 @@ fn bad_links(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// As if `--timings` had been given to each coordinator.
+/// Runs `meanwhile` as if every coordinator had been created with `--timings wan`.
 fn with_wide_timings<T>(platform: &Platform, meanwhile: impl FnOnce() -> Result<T>) -> Result<T> {
     let coordinators = three(platform)?;
     let node: Value = serde_json::from_str(&exec(&coordinators[0], &["cat", NODE])?)?;
@@ -81,7 +81,7 @@ fn with_wide_timings<T>(platform: &Platform, meanwhile: impl FnOnce() -> Result<
     shown.and_then(|shown| restored.map(|()| shown))
 }
 
-/// What was seen while links were bad, and when that was.
+/// Degrades the links for a while, and returns the samples and the period.
 fn spell(platform: &Platform) -> Result<(Value, Range<u64>)> {
     let begin = now_ms();
     let shown = platform.testbed.bad_links(LINKS).and_then(|()| changes(platform));
@@ -91,7 +91,7 @@ fn spell(platform: &Platform) -> Result<(Value, Range<u64>)> {
     Ok((shown?, begin..end))
 }
 
-/// One change after the other. Links are measured before and after: they stay bad.
+/// Makes changes continuously. Pings before and after prove that the fault was active.
 fn changes(platform: &Platform) -> Result<Value> {
     let ([first, second, third], begin) = (three(platform)?, Instant::now());
     let before = measured(&first, &second)?;
@@ -108,13 +108,13 @@ fn changes(platform: &Platform) -> Result<Value> {
     Ok(json!({ "links": links, "taken": took.len(), "refused": refused, "slowest_ms": took.iter().max() }))
 }
 
-/// So many pings, so close together, that some are sure to overtake and to come twice.
+/// Sends enough pings in quick succession that some are reordered and duplicated.
 fn measured(from: &Host, to: &Host) -> Result<Value> {
     judge_pings(&exec(from, &["busybox", "ping", "-c", "150", "-i", "0.01", &to.address().to_string()])?)
         .with_context(|| format!("from {} to {}", from.name(), to.name()))
 }
 
-/// Only lower bounds: a busy machine adds to every time.
+/// Checks only lower bounds, because a busy machine adds to every round trip.
 fn judge_pings(said: &str) -> Result<Value> {
     let answers: Vec<(u32, f64)> = said.lines().filter_map(answer).collect();
     let mut seen = BTreeSet::new();
@@ -132,7 +132,7 @@ fn judge_pings(said: &str) -> Result<Value> {
     Ok(found)
 }
 
-/// Number and round trip of a line that tells of an answer.
+/// Parses the sequence number and round-trip time of a ping reply.
 fn answer(line: &str) -> Option<(u32, f64)> {
     let field = |key: &str| line.split(' ').find_map(|word| word.strip_prefix(key));
     Some((field("seq=")?.parse().ok()?, field("time=")?.parse().ok()?))

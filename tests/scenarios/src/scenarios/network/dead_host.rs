@@ -1,4 +1,4 @@
-//! Dead-host reset: a host goes dark, and clients of its members are told so at once; a silent agent alone resets nothing.
+//! Agents reset connections to an unreachable host, but not to one whose agent alone is silent.
 
 use std::process::Child;
 use std::thread::sleep;
@@ -17,12 +17,11 @@ use crate::suite::Scenario;
 
 const WHOLE: Duration = Duration::from_secs(180);
 const DOCKER: Duration = Duration::from_secs(30);
-/// Longest time from *down* until an idle connection is gone and new ones are refused.
+/// The longest time from marking a host down until an idle connection to it is reset.
 pub const RESET_MAX_MS: u64 = 1_000;
-/// How long only the agent is away.
+/// How long the agent stays stopped after its host is marked down.
 const SPELL: Duration = Duration::from_secs(20);
 
-/// What this file shows.
 pub const DEAD_HOST: Scenario = Scenario {
     name: "dead-host",
     what: "connections to a partitioned host are reset within 1 s after it is marked down, but not if only its agent is stopped",
@@ -40,10 +39,10 @@ pub struct Idle {
 }
 
 impl Idle {
-    /// `to`: address and port, as `10.0.0.1/5432`.
+    /// Connects to `to`, an address and port in the form `10.0.0.1/5432`.
     ///
     /// # Errors
-    /// Nobody answers there.
+    /// The connection fails.
     pub fn open(host: &Host, from: &MemberView, to: &str, name: &str) -> Result<Self> {
         let process = process_of(host, from)?;
         let ended = format!("/tmp/{name}-{}", now_ms());
@@ -59,10 +58,10 @@ impl Idle {
         Ok(idle)
     }
 
-    /// When it ended, milliseconds since 1970.
+    /// When it was closed, in Unix milliseconds, or `None` if it is open.
     ///
     /// # Errors
-    /// Its host does not say.
+    /// No command can be run on its host.
     pub fn ended(&self) -> Result<Option<u64>> {
         let out = self.host.exec(&["cat", &self.ended])?;
         Ok(out.stdout.trim().parse().ok())
@@ -81,7 +80,7 @@ fn process_of(host: &Host, member: &MemberView) -> Result<String> {
     Ok(host.docker(&["inspect", "-f", "{{.State.Pid}}", &id], DOCKER)?.trim().to_owned())
 }
 
-/// How a new connection from inside a member ends, and after how long.
+/// Whether a new connection from a member succeeds, and the milliseconds that the attempt took.
 fn connect(host: &Host, from: &MemberView, to: &str) -> Result<(bool, u64)> {
     let process = process_of(host, from)?;
     let script = format!("exec 3<>/dev/tcp/{to}/5432");
@@ -90,7 +89,7 @@ fn connect(host: &Host, from: &MemberView, to: &str) -> Result<(bool, u64)> {
     Ok((out.success(), u64::try_from(begin.elapsed().as_millis())?))
 }
 
-/// When a host was last called down since then, milliseconds since 1970.
+/// When a host was marked down at or after `after`, in Unix milliseconds.
 pub fn went_down(platform: &Platform, host: &str, after: u64) -> Result<u64> {
     let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "200"])?;
     let down = events.iter().find(|e| e.about == host && e.at.0 >= after && e.code == "host-went-down");
@@ -115,7 +114,7 @@ fn wait_ready(platform: &Platform, host: &str) -> Result<()> {
     })
 }
 
-/// The one who looks (a member of the leader's host) and the one whose host goes dark, which leads nothing.
+/// The primary, which observes, and a replica away from the leading coordinator, each with its host.
 fn pair(platform: &Platform) -> Result<(MemberView, Host, MemberView, Host)> {
     let name = platform.settings.service.as_str();
     let service = platform.wait_healthy(name, WHOLE)?;
@@ -130,7 +129,7 @@ fn pair(platform: &Platform) -> Result<(MemberView, Host, MemberView, Host)> {
     Ok((leader, leader_host, other.clone(), dark))
 }
 
-/// Cut off, then only its agent stopped.
+/// Partitions a host, and later stops only an agent.
 fn dead_host(platform: &Platform) -> Result<Value> {
     let (leader, near, other, dark) = pair(platform)?;
     let address = other.addresses.values().next().context("no address")?.to_string();
@@ -173,7 +172,7 @@ fn darkness(
     Ok(json!({ "down_after_cut_ms": down - cut, "gone_after_down_ms": after, "refused_in_ms": took }))
 }
 
-/// The agent of a host is away, the host is not: an open connection stays open, and no role moves.
+/// Checks that a stopped agent causes no connection reset and no failover.
 fn silent_agent(platform: &Platform) -> Result<()> {
     let name = platform.settings.service.as_str();
     let (leader, near, other, quiet) = pair(platform)?;

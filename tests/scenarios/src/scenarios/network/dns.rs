@@ -1,4 +1,4 @@
-//! What applications are told that ask DNS themselves, with their host's agent and without it.
+//! DNS lookups from apps, with their host's agent running and stopped.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -31,19 +31,19 @@ pub const DNS: Scenario = Scenario {
 
 const WHOLE: Duration = Duration::from_secs(180);
 const DOCKER: Duration = Duration::from_secs(60);
-/// Uses the application, in a network with egress and in one without, whose default route Docker gives it.
+/// Uses the app. It is in one network with egress and one without, from which Docker takes its default route.
 const ASKER: &str = "asker";
-/// Uses the database, and has no way out.
+/// Uses the database, and has no egress.
 const SHUT_IN: &str = "dbclient";
 /// Uses nothing.
 const STRANGER: &str = "outsider";
-/// Of the application.
+/// The app's port.
 const PORT: u16 = 8080;
-/// Outside names that are asked for in a row while the agent is stopped.
+/// The number of external lookups while the agent is stopped.
 const IN_A_ROW: usize = 30;
-/// Each gives the container a new network, in which the agent races with its start.
+/// The number of kills. Each creates a new network namespace, whose setup by the agent races with the container's start.
 const DEATHS: usize = 3;
-/// Docker waits so long for a name server that says nothing.
+/// Docker's timeout for an unresponsive name server.
 const SILENCE: Duration = Duration::from_secs(4);
 
 /// A running container.
@@ -72,7 +72,7 @@ impl Client {
         Ok(())
     }
 
-    /// The code of the answer, and how many addresses it has.
+    /// Queries over TCP, and returns the response code and the number of A records.
     fn over_tcp(&self, name: &str, kind: TYPE) -> Result<(RCODE, usize)> {
         let mut packet = Packet::new_query(1);
         packet.questions.push(Question::new(Name::new(name)?, kind.into(), CLASS::IN.into(), false));
@@ -95,12 +95,12 @@ pub(crate) fn looked_up(host: &Host, container: &str, name: &str) -> Result<BTre
     Ok(addresses(&said))
 }
 
-/// The server's own address has a tab before it.
+/// Parses the addresses in `nslookup`'s output. The server's own follows a tab, and so does not match.
 fn addresses(said: &str) -> BTreeSet<String> {
     said.lines().filter_map(|line| line.strip_prefix("Address: ")).map(str::to_owned).collect()
 }
 
-/// Asking is the first thing that it does.
+/// An app that looks up `service` as soon as it starts.
 fn asker(service: &str) -> String {
     format!(
         "  {ASKER}:
@@ -132,7 +132,7 @@ fn addresses_of(members: Vec<MemberView>) -> BTreeSet<String> {
     members.into_iter().flat_map(|member| member.addresses.into_values()).collect()
 }
 
-/// Neither a way out, nor a name that was not declared.
+/// Checks that external names do not resolve without egress, nor services without `uses`.
 fn others(platform: &Platform) -> Result<()> {
     let service = platform.settings.service.as_str();
     for shut_in in Client::all(platform, SHUT_IN)? {
@@ -179,7 +179,7 @@ fn asked(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// How long all the outside names took.
+/// Checks lookups while the agent is stopped, and returns the total time of the external ones.
 fn without_agent(asker: &Client, service: &str) -> Result<Duration> {
     asker.is_told(service, &BTreeSet::new())?;
     ensure!(reaches(&asker.host, &asker.id, service, PORT)?, "{service} is not reached by its name");

@@ -1,5 +1,4 @@
-//! The private network under attack: its processes killed under an open connection, packets with another host's address,
-//! and what its filter is when a host boots.
+//! Faults of the private network: daemons killed under an open connection, spoofed packets, and the firewall at boot.
 
 use std::fs;
 use std::process::Child;
@@ -31,27 +30,26 @@ pub const FAULTS: Scenario = Scenario {
 const SOON: Duration = Duration::from_secs(60);
 const DOCKER: Duration = Duration::from_secs(30);
 
-/// Says again whatever is said to it.
+/// A TCP echo service.
 const ECHO: &str = "echo";
 const PORT: u16 = 7_000;
-/// More answers than can be on their way when something is killed. One is asked for every 200 ms.
+/// More echoes than can be in transit during a kill. One is requested every 200 ms.
 const ANSWERS: usize = 5;
-/// An agent sets a new mesh device up within 5 s, later on a busy machine, and TCP tries again after at most as long as it
-/// has waited.
+/// An agent configures a new mesh device within 5 s, or later on a busy machine. TCP's backoff can double that.
 const MESH_BACK: Duration = Duration::from_secs(40);
-/// For what should not be noticed at all: the answers themselves take a second, and the machine may be busy.
+/// The deadline for faults that should have no effect. The echoes take a second, and the machine may be busy.
 const UNHARMED: Duration = Duration::from_secs(5);
-/// The kernel's own WireGuard has no process, but a device that can be lost just as well.
+/// Kills userspace WireGuard, or deletes the device of the kernel's.
 const KILL_MESH: &str = "pkill -KILL -x gotatun || ip link del muster0";
 
-/// Echo requests of a length that no agent's have, counted where they come out of the mesh.
+/// Counts the test's pings as they arrive from the mesh. Their length distinguishes them from the agents' pings.
 const ARRIVING: &str = "table ip arriving {
     chain echoes {
         type filter hook prerouting priority -400;
         iifname \"muster0\" icmp type echo-request ip length 805 counter
     }
 }";
-/// The same ones leave with another sender, and are counted, too.
+/// Rewrites the source address of the test's outgoing pings, and counts them.
 const DEPARTING: &str = "table ip departing {
     chain echoes {
         type filter hook postrouting priority 400;
@@ -59,7 +57,7 @@ const DEPARTING: &str = "table ip departing {
     }
 }";
 
-/// Waits for the first member that is connected to a network of ours: is the packet filter there by then?
+/// Waits until the first member is attached to a network, and prints whether the firewall rules exist by then.
 const FIRST_MEMBER: &str = "until ip -o link | grep -q ' master mu-'; do sleep 0.02; done; \
     nft list table inet muster >/dev/null 2>&1 && echo filtered || echo open";
 
@@ -82,7 +80,7 @@ fn shown(platform: &Platform, near: &Host, far: &Host, third: &Host) -> Result<V
     Ok(json!({ "honest_packets": arrived, "connection_back_s": killed, "first_member_s": first_member }))
 }
 
-/// One member on each of the two hosts, and nowhere else.
+/// The echo service, with one member on each of the two hosts.
 fn echo(near: &Host, far: &Host) -> String {
     format!(
         "  {ECHO}:
@@ -102,7 +100,7 @@ fn echo(near: &Host, far: &Host) -> String {
     )
 }
 
-/// A host asks another one for echoes, as itself and then in the name of a third. How many requests arrived: only its own.
+/// Checks that pings with a third host's source address are dropped. Returns the number of genuine pings that arrived.
 fn forged(from: &Host, to: &Host, third: &Host) -> Result<u64> {
     exec(to, &["nft", ARRIVING])?;
     let counted = asked(from, to, third);
@@ -115,13 +113,13 @@ fn forged(from: &Host, to: &Host, third: &Host) -> Result<u64> {
     Ok(own)
 }
 
-/// Requests that have arrived after those of the host itself, and after those in a third one's name.
+/// The count of arrived pings after the genuine ones, and after the spoofed ones.
 fn asked(from: &Host, to: &Host, third: &Host) -> Result<(u64, u64)> {
     let address = |host: &Host| -> Result<String> {
         Ok(plan(host)?.network.mesh.context("the hosts have no mesh")?.address.to_string())
     };
     let (target, sender) = (address(to)?, address(third)?);
-    // Whether anybody answers does not matter.
+    // Replies do not matter.
     let ask = || from.exec(&["busybox", "ping", "-c", "3", "-W", "1", "-s", "777", &target]);
     ask()?;
     let own = counted(to, "arriving")?;
@@ -137,7 +135,7 @@ fn counted(host: &Host, table: &str) -> Result<u64> {
     count.context("no counter")?.parse().with_context(|| table.clone())
 }
 
-/// Seconds until the connection goes on after each death on the host of its server. No container may be started again.
+/// Kills each daemon on the server's host, and returns the seconds until the connection resumes. No container may restart.
 fn killed(platform: &Platform, near: &Host, far: &Host) -> Result<Value> {
     let members = platform.wait_healthy(ECHO, SOON)?.members;
     let on = |host: &Host| {
@@ -153,7 +151,7 @@ fn killed(platform: &Platform, near: &Host, far: &Host) -> Result<Value> {
     ensure!(mesh_device(far)? != device, "{} never lost its mesh device: nothing was shown", far.name());
     let agent = open.bears(UNHARMED, || far.unit_kill("muster-agent")).context("the agent")?;
     let docker = open.bears(UNHARMED, || far.engine_kill()).context("Docker");
-    // Whatever came of it.
+    // Start Docker again even after a failure.
     let docker_again = open.bears(UNHARMED, || far.engine_start()).context("Docker's new start");
     let (docker, docker_again) = (docker?, docker_again?);
     let after = all_starts(&hosts)?;
@@ -161,16 +159,16 @@ fn killed(platform: &Platform, near: &Host, far: &Host) -> Result<Value> {
     Ok(json!({ "mesh": mesh, "agent": agent, "docker": docker, "docker_again": docker_again }))
 }
 
-/// The number of the mesh device, which is another one when it was made anew.
+/// The mesh device's interface index, which changes when it is re-created.
 fn mesh_device(host: &Host) -> Result<String> {
     let link = exec(host, &["ip", "-o", "link", "show", "muster0"])?;
     Ok(link.split(':').next().unwrap_or_default().to_owned())
 }
 
-/// A TCP connection between two members on which something is said all the time, and comes back.
+/// A TCP connection between two members, on which a line is echoed continuously.
 struct Connection {
     host: Host,
-    /// What is said.
+    /// The line, which also identifies the process.
     word: String,
     child: Child,
 }
@@ -182,7 +180,7 @@ impl Connection {
         let address = server.addresses.values().next().context("no address")?;
         let word = format!("connection-{}", now_ms());
         let script = format!("while sleep 0.2; do echo {word}; done | busybox nc {address} {PORT}");
-        // In the member's network only: nothing of it hangs on Docker.
+        // Enter only the member's network namespace, so that the client does not depend on Docker.
         let child = host.spawn(&["nsenter", "-t", process.trim(), "-n", "sh", "-c", &script], &word)?;
         let open = Self { host: host.clone(), word, child };
         open.bears(UNHARMED, || Ok(())).context("before anything was killed")?;
@@ -194,7 +192,7 @@ impl Connection {
         Ok(said.lines().filter(|line| *line == self.word).count())
     }
 
-    /// Does something, and waits for answers that were asked for afterwards. Seconds.
+    /// Runs `act`, and returns the seconds until new echoes have arrived.
     fn bears(&self, within: Duration, act: impl FnOnce() -> Result<()>) -> Result<f64> {
         act()?;
         let (begin, before) = (Instant::now(), self.answers()?);
@@ -209,13 +207,13 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // A host without power has ended it.
+        // This fails harmlessly if the host has lost power.
         let _ = self.host.exec(&["pkill", "-KILL", "-f", &self.word]);
         let _ = self.child.kill().and_then(|()| self.child.wait());
     }
 }
 
-/// Cuts a host's power and boots it: seconds until its first member is connected. The filter must be there by then.
+/// Power-cycles a host, and checks that the firewall precedes its first member. Returns the seconds until that member.
 fn filtered_at_boot(platform: &Platform, host: &Host) -> Result<f64> {
     host.kill()?;
     let begin = Instant::now();

@@ -1,4 +1,4 @@
-//! Somebody else's hand in the packet filter: everything flushed at once, and a firewall that drops what it does not know.
+//! Outside changes to the firewall: a flush of all rules, and another firewall with a drop policy.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -18,20 +18,20 @@ use crate::scenarios::hosts::partial_faults::condition;
 use crate::writer::{Writer, connections, judge_losses};
 
 const WHOLE: Duration = Duration::from_secs(120);
-/// Time until our own rules must be back.
+/// The deadline for Muster's rules to return.
 const BACK: Duration = Duration::from_secs(10);
-/// Time until an operator must be able to read what happened.
+/// The deadline for the status and events to report the flush.
 const TOLD: Duration = Duration::from_secs(30);
 /// How long the foreign firewall stays.
 const SPELL: Duration = Duration::from_secs(20);
 /// A port of a database member that no client may reach.
 const FORBIDDEN: u16 = 8_008;
 
-/// What a host says when Docker's own rules are gone, and when ours were.
+/// The host conditions for missing Docker rules, and for changed Muster rules.
 const DOCKER_LOST: &str = "net-docker-rules-lost";
 const OURS_CHANGED: &str = "net-filter-changed";
 
-/// As firewalld or ufw load one: answers pass, the coordinator's port is open, nobody thought of the mesh.
+/// A ruleset like that of firewalld or ufw. It allows replies and the coordinator's port, but has no rule for the mesh.
 const FIREWALL: &str = "table inet strange {
 	chain input {
 		type filter hook input priority 0; policy drop;
@@ -42,7 +42,7 @@ const FIREWALL: &str = "table inet strange {
 }
 ";
 
-/// Flushes every host's ruleset at once while rows are written, then lets a firewall in that drops what it does not know.
+/// Flushes every host's ruleset under writes, and then loads the other firewall.
 pub fn nft_flush(platform: &Platform) -> Result<Value> {
     let name = platform.settings.service.as_str();
     platform.wait_healthy(name, WHOLE)?;
@@ -79,7 +79,7 @@ pub fn nft_flush(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// Somebody in another network than the database's.
+/// A container outside the database's network.
 struct Outsider {
     host: Host,
     container: String,
@@ -99,7 +99,7 @@ impl Outsider {
     }
 }
 
-/// Our part of a host's rules, without counters.
+/// Muster's rules on a host, without counters.
 #[derive(Debug, PartialEq, Eq)]
 struct Rules {
     tables: String,
@@ -109,7 +109,7 @@ struct Rules {
 impl Rules {
     fn read(host: &Host) -> Result<Self> {
         let mut tables = exec(host, &["nft", "-s", "list", "table", "inet", "muster"])?;
-        // A kernel that cannot tell one bridge from another has none: frames pass the first table there.
+        // Kernels that cannot match bridge names have no bridge table, and filter frames in the inet table.
         if exec(host, &["nft", "list", "tables"])?.contains("table bridge muster") {
             tables.push_str(&exec(host, &["nft", "-s", "list", "table", "bridge", "muster"])?);
         }
@@ -119,7 +119,7 @@ impl Rules {
     }
 }
 
-/// Seconds until the last host has exactly the rules that it had.
+/// Waits until every host has its previous rules, and returns the seconds since `begin`.
 fn healed(hosts: &[Host], before: &[Rules], begin: Instant) -> Result<f64> {
     for (host, before) in hosts.iter().zip(before) {
         let left = BACK.saturating_sub(begin.elapsed());
@@ -132,7 +132,7 @@ fn healed(hosts: &[Host], before: &[Rules], begin: Instant) -> Result<f64> {
     Ok(begin.elapsed().as_secs_f64())
 }
 
-/// Seconds until status names Docker's loss and its remedy, and events name ours, for every host.
+/// Waits for each host's condition about Docker's rules, and an event about Muster's. Returns the seconds since `begin`.
 fn told(platform: &Platform, hosts: &[Host], since: LogIndex, begin: Instant) -> Result<f64> {
     wait("hosts say what was lost", TOLD, || {
         let status = platform.status()?;
@@ -151,7 +151,7 @@ fn told(platform: &Platform, hosts: &[Host], since: LogIndex, begin: Instant) ->
     Ok(begin.elapsed().as_secs_f64())
 }
 
-/// The remedy that is told, on every host: seconds until nobody misses anything any more.
+/// Restarts Docker on every host, as the condition advises, and returns the seconds until it clears.
 fn dockers_rules_return(platform: &Platform, hosts: &[Host]) -> Result<f64> {
     let begin = Instant::now();
     for host in hosts {
@@ -168,7 +168,7 @@ fn dockers_rules_return(platform: &Platform, hosts: &[Host]) -> Result<f64> {
     Ok(begin.elapsed().as_secs_f64())
 }
 
-/// Rows acknowledged while every host has a firewall of somebody else.
+/// Loads the other firewall on every host, and returns the number of rows acknowledged meanwhile.
 fn strange_firewall(platform: &Platform, hosts: &[Host], writer: &Writer) -> Result<usize> {
     let rules = FIREWALL.replace("PORT", &platform.settings.port.to_string());
     let load = format!("nft -f - <<'END'\n{rules}END\n");

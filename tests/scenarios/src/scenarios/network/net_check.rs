@@ -1,4 +1,4 @@
-//! `muster net check` beside real tunnels: each fault named where it is, with its remedy, and nothing else.
+//! `muster net check` on real tunnels must report each fault at its location, with a hint, and nothing else.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -22,23 +22,23 @@ pub const NET_CHECK: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// Hosts measure every 5 s, and a tunnel that was cut is tried anew every 5 s.
+/// Hosts probe their links, and WireGuard retries a handshake, every 5 s.
 const SOON: Duration = Duration::from_secs(60);
-/// A full packet of the mesh is 60 bytes longer on the way, so it does not pass where only 20 more do.
+/// WireGuard adds 60 bytes, so a path that allows only 20 more than the mesh's MTU drops full packets.
 const NARROWER: u16 = 20;
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
 
-/// Where something is to be wrong, and the remedy that is to be told there.
+/// The expected findings, each with its hint.
 #[derive(Default)]
 struct Wrong {
-    /// From a host to another one.
+    /// By source and destination host.
     ways: BTreeMap<(String, String), String>,
-    /// A host by itself.
+    /// A finding about one host.
     host: Option<(String, &'static str)>,
 }
 
 impl Wrong {
-    /// Both ways between a host and each of the others; the remedy is told the other end's name.
+    /// Expects a finding in both directions between a host and each of the others. `remedy` gets the destination's name.
     fn between(host: &Host, others: &[&Host], remedy: impl Fn(&str) -> String) -> Self {
         let mut ways = BTreeMap::new();
         for other in others {
@@ -50,7 +50,7 @@ impl Wrong {
     }
 }
 
-/// The matrix, if it has every pair of hosts and exactly this is wrong in it.
+/// Runs `net check`, and requires a cell for each pair of hosts and exactly the expected findings.
 fn look(platform: &Platform, mesh: &Mesh, wrong: &Wrong) -> Result<NetView> {
     let out = platform.cli.output(&["-o", "json", "net", "check"])?;
     let net: NetView = serde_json::from_slice(&out.stdout)
@@ -83,7 +83,7 @@ fn look(platform: &Platform, mesh: &Mesh, wrong: &Wrong) -> Result<NetView> {
     Ok(net)
 }
 
-/// Makes a fault until exactly that is named, and ends it until nothing is.
+/// Injects a fault until it is reported, and then ends it until the report is clean.
 fn shown(
     platform: &Platform,
     mesh: &Mesh,
@@ -106,8 +106,8 @@ fn shown(
     }))
 }
 
-/// No packet of the mesh gets to a host or away from it. No session is left from before the firewall, as
-/// `muster-mesh` makes the devices anew: the kernel's would outlive a restart of that unit.
+/// Blocks a host's mesh port in both directions. Deleting the devices, which `muster-mesh` re-creates, ends the existing
+/// sessions; a kernel device would survive a restart of that unit.
 fn shut(platform: &Platform, host: &Host, port: u16) -> Result<()> {
     let address = host.address();
     platform.testbed.filter(&format!("ip daddr {address} udp dport {port}"))?;
@@ -115,7 +115,7 @@ fn shut(platform: &Platform, host: &Host, port: u16) -> Result<()> {
     platform.hosts()?.iter().try_for_each(|host| exec(host, &["ip", "link", "del", "muster0"]).map(drop))
 }
 
-/// Switched off, and read-only: otherwise its agent has it on again within 5 s.
+/// Disables forwarding, and makes the setting read-only. Otherwise the agent would enable it within 5 s.
 fn stop_forwarding(host: &Host) -> Result<()> {
     let script = format!(
         "echo 0 > {FORWARDING}; mount --bind {FORWARDING} {FORWARDING}; mount -o remount,bind,ro {FORWARDING}"
@@ -126,7 +126,7 @@ fn stop_forwarding(host: &Host) -> Result<()> {
 fn net_check(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
     let leader = platform.leading_coordinator()?;
-    // Between these two the way can be cut, and both agents still reach the coordinator that answers.
+    // Cut a link between two followers, so that both agents still reach the leader.
     let quiet: Vec<&Host> = hosts.iter().filter(|host| host.name() != leader.name()).collect();
     let [host, other, ..] = quiet.as_slice() else { bail!("this needs three hosts") };
     let others: Vec<&Host> = hosts.iter().filter(|other| other.name() != host.name()).collect();

@@ -1,5 +1,4 @@
-//! Names of services in a running container: they follow when what is behind them moves to another host, and only who
-//! declares them has them.
+//! Service names in a running container follow moved members, and resolve only for apps that declare them.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -26,11 +25,11 @@ pub const FOLLOWS: Scenario = Scenario {
 
 const WHOLE: Duration = Duration::from_secs(180);
 const DOCKER: Duration = Duration::from_secs(20);
-/// Of the proxies, for writes.
+/// The proxies' write port.
 const PORT: u16 = 5000;
 /// The application that uses the database.
 const CLIENT: &str = "dbclient";
-/// One that uses nothing. It is in a network with the application that everybody may call.
+/// An app without `uses`, in the same network as the web app.
 const STRANGER: &str = "outsider";
 
 /// A running container that knows the service by its name.
@@ -41,12 +40,12 @@ struct Client<'a> {
 }
 
 impl Client<'_> {
-    /// Which container it is, and since when it runs.
+    /// The container's ID and start time.
     fn run(&self) -> Result<String> {
         self.host.docker(&["inspect", "-f", "{{.Id}} {{.State.StartedAt}}", &self.id], DOCKER)
     }
 
-    /// Addresses that the name stands for.
+    /// The service's addresses in `/etc/hosts`.
     fn addresses(&self) -> Result<BTreeSet<String>> {
         let text = self.host.docker(&["exec", &self.id, "cat", "/etc/hosts"], DOCKER)?;
         let lines = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
@@ -54,9 +53,9 @@ impl Client<'_> {
         Ok(ours.map(|words| words[0].to_owned()).collect())
     }
 
-    /// Whether a program in there is given an address for a name; nobody has to answer at it.
+    /// Whether a name resolves in the container, even if nothing listens at its address.
     fn resolves(&self, name: &str) -> Result<bool> {
-        // A name server that does not answer must be given up before `nc` is: only then it says that there is no address.
+        // The resolver must time out before `nc` does, or `nc` does not report a bad address.
         let script = format!("RES_OPTIONS='timeout:1 attempts:1' nc -w 20 {name} {PORT} </dev/null 2>&1");
         let out = self.host.docker_command(&["exec", &self.id, "sh", "-c", &script]).output()?;
         let said = String::from_utf8_lossy(&out.stdout);
@@ -86,7 +85,7 @@ pub(crate) fn proxies(platform: &Platform) -> Result<Vec<MemberView>> {
     Ok(proxies.into_iter().filter(|proxy| proxy.state != "retiring").collect())
 }
 
-/// An application is given an address for the service that it uses, and for no other.
+/// Checks that an app resolves the service that it uses, and no other.
 fn only_declared(platform: &Platform) -> Result<()> {
     let (service, app) = (platform.settings.service.as_str(), platform.settings.app.as_str());
     for name in [CLIENT, STRANGER] {
@@ -109,7 +108,7 @@ fn follows(platform: &Platform) -> Result<Value> {
     wait_whole(platform, service, None, WHOLE)?;
     let (_, leads) = platform.leader(service)?;
     let before = proxies(platform)?;
-    // Not the leader's host: its role would move, too, and a name has nothing to do with that.
+    // Avoid the primary's host, whose drain would add an unrelated switchover.
     let leaves = before.iter().find(|proxy| proxy.host.as_str() != leads.name()).context("no such proxy")?;
     let clients = platform.wait_healthy(CLIENT, WHOLE)?.members;
     let stays = clients.iter().find(|client| client.host != leaves.host).context("no client elsewhere")?;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::platform::Platform;
 use crate::specs;
 
-/// What the application's page says.
+/// The content of the app's page.
 const PAGE: &str = "second";
 
 /// The services that later scenarios use, with the database on this image.
@@ -27,7 +27,7 @@ pub fn spec_with(platform: &Platform, image: &str, more: &str) -> Result<String>
     with_page(platform, image, more, PAGE)
 }
 
-/// The same with another page: each of the application's members is made anew for it.
+/// The same with another page, which re-creates the app's members.
 ///
 /// # Errors
 /// The images were not built.
@@ -42,7 +42,7 @@ pub fn with_page(platform: &Platform, image: &str, more: &str, page: &str) -> Re
     Ok(specs::platform(settings, &services))
 }
 
-/// What the other scenarios of this table rely on.
+/// Creates the platform and its services if necessary.
 ///
 /// # Errors
 /// It does not come up.
@@ -51,7 +51,7 @@ pub fn prepare(platform: &Platform) -> Result<()> {
     bootstrap(platform).map(drop)
 }
 
-/// One `apply`, then healthy: one leader, a synchronous standby, all others streaming.
+/// One `apply` must give a primary and a synchronous standby, with all members ready on separate hosts.
 pub fn bootstrap(platform: &Platform) -> Result<Value> {
     let begin = Instant::now();
     platform.apply(&spec(platform, specs::IMAGE)?)?;

@@ -1,4 +1,4 @@
-//! The signature: a fault on purpose, measured from the client's side by the drill's ledger.
+//! Drills against PostgreSQL, whose writer measures each fault from the client's side.
 
 use std::time::{Duration, Instant};
 
@@ -11,13 +11,12 @@ use crate::platform::Platform;
 use crate::suite::Scenario;
 use crate::witnesses::Witnesses;
 
-/// Longest time until a service is whole again after a drill.
+/// The deadline for the service to become healthy after a drill.
 const WHOLE: Duration = Duration::from_secs(120);
 
 /// The longest time from the fault until the former primary is a ready replica. Each run adds a failover.
 const REJOINED_MS: u64 = 20_000;
 
-/// Drills by agents alone.
 pub const KILL_REPLICA: Scenario = Scenario {
     name: "kill-replica",
     what: "a drill that kills a PostgreSQL replica loses no write, and a drill that would freeze Patroni is refused",
@@ -46,7 +45,7 @@ fn file(platform: &Platform, name: &str, body: &str) -> Result<String> {
     file_for(platform, platform.settings.service.as_str(), name, body)
 }
 
-/// A drill's file for this service.
+/// Writes a drill file for this service, and returns its path.
 pub fn file_for(platform: &Platform, service: &str, name: &str, body: &str) -> Result<String> {
     let yaml = format!("drill: 1\nname: {name}\nservice: {service}\n{body}");
     Ok(platform.write_spec(&format!("{name}.yaml"), &yaml)?.to_string_lossy().into_owned())
@@ -58,7 +57,7 @@ fn report(platform: &Platform, arguments: &[&str]) -> Result<Value> {
     Ok(report)
 }
 
-/// No acknowledged row is lost, enough were acknowledged for that to mean something, and the gap ended in time.
+/// Checks a drill's report for losses, enough acknowledged rows and the RTO, and returns its samples.
 pub fn judge(report: &Value, rto_max_ms: u64, acked_min: u64) -> Result<Value> {
     let number = |pointer: &str| {
         let value = report.pointer(pointer).and_then(Value::as_u64);
@@ -79,7 +78,7 @@ pub fn judge(report: &Value, rto_max_ms: u64, acked_min: u64) -> Result<Value> {
     }))
 }
 
-/// The primary's container is killed; its agent is the provider of the fault.
+/// The agent kills the primary's container.
 pub fn kill_primary(platform: &Platform) -> Result<Value> {
     let body = "fault: kill-container\nwrites_per_second: 60\nwarmup: 12s\nobserve: 90s\nthresholds: { rto: 60s, lost: 0 }\n";
     let file = file(platform, "kill-primary", body)?;
@@ -91,7 +90,7 @@ pub fn kill_primary(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// The same, and the container is not started again for a minute: only a release can help in time.
+/// The same with the restart blocked for 40 s, so that only releasing the leader key can meet the RTO.
 pub fn kill_primary_held(platform: &Platform) -> Result<Value> {
     let body = "fault: kill-container\nhold: 40s\nwrites_per_second: 60\nwarmup: 12s\nobserve: 150s\nthresholds: { rto: 60s, lost: 0 }\n";
     let file = file(platform, "kill-primary-held", body)?;
@@ -101,8 +100,8 @@ pub fn kill_primary_held(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// The primary's host loses power; the testbed is the provider. Patroni's ttl decides, so the bound is ttl + 5 s. The drill
-/// writes through the proxies, which would hide a second primary: each member is written to at its own address, too.
+/// The testbed cuts the power of the primary's host. The RTO bound allows for the expiry of Patroni's lock. Witnesses write
+/// to each member directly, because the proxies would hide a second primary.
 pub fn kill_host(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
     platform.wait_healthy(service, WHOLE)?;
@@ -120,7 +119,7 @@ pub fn kill_host(platform: &Platform) -> Result<Value> {
     let mut samples = judge(&report, 40_000, 300)?;
     let begin = Instant::now();
     platform.wait_healthy(service, WHOLE)?;
-    // The undo command has booted the host when the drill's command returns: this is the time after that.
+    // Measured from the end of the drill, whose undo command has already booted the host.
     samples["streams_again_s"] = json!(begin.elapsed().as_secs_f64());
     samples["acked_at_members"] = json!(witnesses.judge_lossless(300)?.len());
     Ok(samples)
@@ -145,7 +144,7 @@ fn full_outage(platform: &Platform) -> Result<Value> {
     judge(&report(platform, &["--yes", "drill", "run", &file])?, 90_000, 500)
 }
 
-/// The agent that did it is killed in the middle: its successor goes on with the fault and undoes it.
+/// Kills the agent during its own `kill-host` fault. The restarted agent must continue the fault, and undo it.
 fn kill_host_by_agent(platform: &Platform) -> Result<Value> {
     let body = "fault: kill-host\nhold: 40s\nwrites_per_second: 40\nwarmup: 8s\nobserve: 180s\nthresholds: { lost: 0 }\n";
     let file = file(platform, "kill-host-agent", body)?;
@@ -165,7 +164,7 @@ fn kill_host_by_agent(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Waits until the host is down, kills its agent, and says how long the host was away.
+/// Kills the host's agent once the host is marked down, and returns the seconds until it is back.
 fn kill_its_agent(platform: &Platform, host: &muster_testbed::Host) -> Result<f64> {
     let liveness = |wanted: bool| -> Result<()> {
         let status = platform.status()?;

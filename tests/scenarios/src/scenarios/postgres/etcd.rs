@@ -1,4 +1,4 @@
-//! etcd's files under PostgreSQL: filled with what nobody needs, emptied, and made smaller again, under writes.
+//! Defragmentation of PostgreSQL's etcd, and recovery from its space quota, under writes.
 
 use std::process::Child;
 use std::time::{Duration, Instant};
@@ -16,7 +16,6 @@ use crate::scenarios::network::audiences::container;
 use crate::suite::Scenario;
 use crate::writer::judge_losses;
 
-/// What this file shows.
 pub const DEFRAGMENT: Scenario = Scenario {
     name: "etcd-defragment",
     what: "etcd is defragmented member by member, and its `NOSPACE` alarm is cleared, while PostgreSQL accepts writes",
@@ -27,14 +26,14 @@ pub const DEFRAGMENT: Scenario = Scenario {
 };
 
 const WHOLE: Duration = Duration::from_secs(180);
-/// Longest time for filling.
+/// The deadline for reaching the quota.
 const FILLED: Duration = Duration::from_secs(540);
 const KEY: &str = "/garbage";
-/// Values of 5,000 bytes, each 6 KiB in the file: 180 MiB, and more than the 512 MiB that it may have.
+/// Numbers of writes, each of which takes 6 KiB in the file: for 180 MiB, and for more than the quota of 512 MiB.
 const MANY: u32 = 30_000;
 const TOO_MANY: u32 = 95_000;
 
-/// Two accidents, one after the other: what was written by mistake is deleted again; the next time it fills the files.
+/// Simulates two accidental bulk writes. The first is deleted again, and the second exhausts the quota.
 fn defragment(platform: &Platform) -> Result<Value> {
     let writer = writer(platform, "etcd-defragment")?;
     let locks = Locks::of(platform)?;
@@ -43,7 +42,7 @@ fn defragment(platform: &Platform) -> Result<Value> {
     let before = locks.sizes()?;
     let last = locks.last()?.map(|op| op.id);
     locks.ctl(&["del", KEY])?;
-    // etcd does this by itself once an hour.
+    // etcd compacts automatically only once an hour.
     let revision = locks.status()?[0]["Status"]["header"]["revision"].to_string();
     locks.ctl(&["compaction", "--physical", "--command-timeout=60s", &revision])?;
     let begin = Instant::now();
@@ -108,7 +107,7 @@ impl<'a> Locks<'a> {
         Ok(Self { platform, service, address: address.context("no address")?, container, host })
     }
 
-    /// Its own client, in the member's container.
+    /// Runs `etcdctl` in the member's container.
     fn ctl(&self, words: &[&str]) -> Result<String> {
         let all = [&["exec", self.container.as_str(), "etcdctl"], words].concat();
         self.host.docker(&all, Duration::from_secs(90))
@@ -119,14 +118,14 @@ impl<'a> Locks<'a> {
         serde_json::from_str(&text).with_context(|| format!("etcdctl said {text}"))
     }
 
-    /// Of every member's file, in MiB.
+    /// Each member's database size, in MiB.
     fn sizes(&self) -> Result<Vec<u64>> {
         let status = self.status()?;
         let all = status.as_array().context("no list")?.iter();
         all.map(|one| Ok(one["Status"]["dbSize"].as_u64().context("no size")? >> 20)).collect()
     }
 
-    /// Writes one key again and again; old versions stay in the file.
+    /// Overwrites one key repeatedly. The old revisions stay in the file.
     fn fill(&self, times: u32) -> Result<Child> {
         let url = format!("http://{}:2379/v3/kv/put?[1-{times}]", self.address);
         let key = "L2dhcmJhZ2U=";
@@ -137,13 +136,13 @@ impl<'a> Locks<'a> {
         self.host.spawn(&["sh", "-c", &script], "etcd-fill.log")
     }
 
-    /// The newest operation that makes files smaller.
+    /// The newest `defragment` operation.
     fn last(&self) -> Result<Option<OperationView>> {
         let operations: Vec<OperationView> = self.platform.cli.json(&["op", "ls", "--all"])?;
         Ok(operations.into_iter().filter(|op| op.kind == "defragment").max_by_key(|op| op.id))
     }
 
-    /// Waits for the one after `before`, and names the slots in the order in which it took them.
+    /// Waits until a defragmentation after `before` is done, and returns its slots in order.
     fn defragmented(&self, before: Option<OperationId>) -> Result<Vec<String>> {
         let done = wait("the operation `defragment`", WHOLE, || {
             let new = self.last()?.filter(|op| Some(op.id) > before && op.state == OperationState::Done);

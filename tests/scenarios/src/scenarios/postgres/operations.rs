@@ -1,5 +1,4 @@
-//! PostgreSQL's day two: a parameter that needs a restart, declared extensions, a replica that cannot follow any more,
-//! and an update that goes back by itself.
+//! Routine PostgreSQL operations: parameters that need a restart, extensions, re-cloning and automatic rollback.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -19,10 +18,9 @@ use crate::suite::Scenario;
 use crate::writer::judge_losses;
 
 const WHOLE: Duration = Duration::from_secs(180);
-/// Writes stop for so long while a leader restarts in place and the proxies find it again.
+/// The longest write gap while the primary restarts in place.
 const IN_PLACE_MAX_MS: u64 = 6_000;
 
-/// What this file shows.
 pub const RESTART_ASKED: Scenario = Scenario {
     name: "postgres-restart-asked",
     what: "raising and lowering `max_connections` restarts the members without loss, and a declared extension is created",
@@ -31,7 +29,6 @@ pub const RESTART_ASKED: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// The log that a replica needs is gone.
 pub const RECLONE: Scenario = Scenario {
     name: "postgres-reclone",
     what: "a replica is re-cloned automatically when the primary no longer has the WAL that it needs",
@@ -40,7 +37,7 @@ pub const RECLONE: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// The same for a leader, whose server waits for that log before it runs at all.
+/// Unlike a replica, a former primary waits for the missing WAL before it finishes starting.
 pub const LATE_LEADER: Scenario = Scenario {
     name: "postgres-late-leader",
     what: "a former primary is re-cloned automatically when it returns after the WAL that it needs was removed",
@@ -49,7 +46,6 @@ pub const LATE_LEADER: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// What it wrote while it was cut off is nobody's, and cannot be taken back.
 pub const REWIND_FAILED: Scenario = Scenario {
     name: "postgres-rewind-failed",
     what: "a diverged former primary rejoins automatically although `pg_rewind` fails, and no acknowledged write is lost",
@@ -58,7 +54,6 @@ pub const REWIND_FAILED: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// Nobody has to be there.
 pub const ROLLS_BACK: Scenario = Scenario {
     name: "postgres-rolls-back",
     what: "with `on_failure: rollback`, a PostgreSQL image that never becomes healthy is rolled back automatically",
@@ -68,7 +63,7 @@ pub const ROLLS_BACK: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// What the server itself answers, over its own socket.
+/// Runs a query over the server's Unix socket.
 fn ask(host: &Host, member: &MemberView, database: &str, query: &str) -> Result<String> {
     let id = container(host, member)?;
     let words =
@@ -81,7 +76,7 @@ fn judge(summary: &Value) -> Result<()> {
     judge_gaps(summary, 1)
 }
 
-/// More connections, then as many as before; the engine says each time that it waits for a restart, and gets it.
+/// Raises and lowers `max_connections`. Each change must cause the restarts that PostgreSQL reports as pending.
 fn restart_asked(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
     platform.wait_healthy(service, WHOLE)?;
@@ -104,7 +99,7 @@ fn restart_asked(platform: &Platform) -> Result<Value> {
     Ok(json!({ "from": before, "more": more, "fewer": fewer }))
 }
 
-/// All members have this number of connections, by the file, while a client writes: what it saw, and whether `plan` warned.
+/// Applies `max_connections` under writes. Returns the writer's summary, and whether `plan` warned about it.
 fn restarted(platform: &Platform, wanted: u32) -> Result<(Value, bool)> {
     let service = platform.settings.service.as_str();
     let more = format!(
@@ -140,7 +135,7 @@ fn late_leader(platform: &Platform) -> Result<Value> {
     left_behind(platform, true)
 }
 
-/// A replica's host, or the leader's, is away while more is written than what is kept of the log.
+/// Keeps a replica's host, or the primary's, off until the WAL that it needs has been removed.
 fn left_behind(platform: &Platform, leads: bool) -> Result<Value> {
     let service = platform.settings.service.as_str();
     let more = "    parameters: { max_slot_wal_keep_size: 48MB, wal_keep_size: 16MB, max_wal_size: 64MB }\n";
@@ -184,13 +179,13 @@ fn left_behind(platform: &Platform, leads: bool) -> Result<Value> {
     Ok(json!({ "asked_after_s": asked, "healthy_after_s": begin.elapsed().as_secs_f64(), "said": seen.step }))
 }
 
-/// Three segments of log that only this leader has; the name of the first one that its recovery needs.
+/// Writes three WAL segments and a checkpoint, and prints the first segment that crash recovery needs.
 const APART: &str = "select pg_logical_emit_message(false, 'apart', 'x') from generate_series(1, 9); select pg_switch_wal(); \
     select pg_logical_emit_message(false, 'apart', 'y'); select pg_switch_wal(); \
     select pg_logical_emit_message(false, 'apart', 'z'); checkpoint; \
     select pg_walfile_name(redo_lsn) from pg_control_checkpoint()";
 
-/// The leader's host is cut off, its server writes on, and loses the log from before, by which it could be taken back.
+/// The partitioned primary diverges, and loses the older WAL that `pg_rewind` would need.
 fn rewind_failed(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
     platform.wait_healthy(service, WHOLE)?;
@@ -241,7 +236,7 @@ fn lose_log(host: &Host, leader: &MemberView) -> Result<()> {
     Ok(())
 }
 
-/// One member is touched, and it goes back to what it was.
+/// Applies a broken image, which must be rolled back without an operator.
 fn rolls_back(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
     let policy = |image| {

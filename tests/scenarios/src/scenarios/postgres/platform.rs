@@ -195,7 +195,7 @@ pub const SCENARIOS: &[Scenario] = &[
     s::network::dns::DNS,
     s::network::stable_names::STABLE_NAME,
     s::security::container_isolation::INSIDE,
-    // After all that expect the usual image: it leaves another one.
+    // It changes the image, so it follows the scenarios that expect the usual one.
     Scenario {
         name: "rolling-update",
         what: "a rolling update of PostgreSQL completes with at most one write gap of 3 s, although the leading coordinator is killed",

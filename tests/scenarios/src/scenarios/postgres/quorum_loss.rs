@@ -1,5 +1,5 @@
-//! Two of five hosts lost for good, and with them the leader of PostgreSQL, most of its copies, and etcd's majority: nothing is
-//! decided by itself, and an operator's words bring it back.
+//! Two of five hosts are permanently lost: the primary's, and one that preferably has etcd and the synchronous standby. An
+//! operator's confirmations recover the service.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -55,7 +55,7 @@ fn lost(platform: &Platform) -> Result<Value> {
     let serves_s = begin.elapsed().as_secs_f64();
     wait_whole(platform, name, None, WHOLE)?;
     let whole_s = begin.elapsed().as_secs_f64();
-    // They come back to a cluster that went on without them.
+    // The hosts return after their members were replaced.
     for host in &gone {
         platform.testbed.start(host)?;
     }
@@ -65,14 +65,14 @@ fn lost(platform: &Platform) -> Result<Value> {
     let (acked, missing) = (&summary["acked"], summary["acked_lost_count"].as_u64().context("no losses")?);
     let was_warned = confirmed.iter().any(|code| code == "postgres-confirm-failover");
     ensure!(missing == 0 || was_warned, "{missing} rows are lost, and nobody was asked: {summary}");
-    // The others of this table want three coordinators.
+    // The other scenarios of this table expect three coordinators.
     platform.testbed.down(false, false)?;
     Ok(
         json!({ "confirmed": confirmed, "serves_after_s": serves_s, "whole_after_s": whole_s, "acked": acked, "acked_lost": missing }),
     )
 }
 
-/// The leader's host, and the one with which most of the service is lost.
+/// The primary's host, and another that has an etcd member and, if possible, the synchronous standby.
 fn worst_pair(platform: &Platform) -> Result<Vec<String>> {
     let status = platform.status()?;
     let name = platform.settings.service.as_str();

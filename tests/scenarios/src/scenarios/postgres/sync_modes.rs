@@ -1,4 +1,4 @@
-//! What an acknowledged row is worth, as the file says it: on one host, on two, or not acknowledged at all.
+//! The durability of PostgreSQL's strict and asynchronous replication modes.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -36,11 +36,11 @@ pub const ASYNCHRONOUS: Scenario = Scenario {
 const WHOLE: Duration = Duration::from_secs(180);
 const DOCKER: Duration = Duration::from_secs(30);
 const BEFORE: Duration = Duration::from_secs(4);
-/// After this long no answer is on its way any more.
+/// The time after which no earlier acknowledgement is still in transit.
 const SETTLED: Duration = Duration::from_secs(3);
 const WITHOUT: Duration = Duration::from_secs(5);
 
-/// Ends members' servers while nobody starts them again.
+/// Kills members after stopping their agents, so that they stay down.
 fn kill(members: &[(MemberView, Host)]) -> Result<()> {
     for (member, host) in members {
         let id = container(host, member)?;
@@ -56,7 +56,7 @@ fn members(platform: &Platform, leads: bool) -> Result<Vec<(MemberView, Host)>> 
     wanted.map(|member| Ok((member.clone(), platform.testbed.host(member.host.as_str())?))).collect()
 }
 
-/// Applies the usual file with one more line for the database.
+/// Applies the usual spec with one more line for the database.
 fn with(platform: &Platform, line: &str) -> Result<()> {
     platform.apply(&spec_with(platform, specs::IMAGE, line)?)?;
     platform.wait_healthy(platform.settings.service.as_str(), WHOLE).map(drop)
@@ -110,10 +110,10 @@ fn asynchronous(platform: &Platform) -> Result<Value> {
     other?;
     platform.wait_healthy(service, WHOLE)?;
     let summary = writer.with_endpoints(&connections(platform, "write")?)?.finish()?;
-    // `plan` allows ten times as much, for replicas that lag; these followed when the leader was killed.
+    // `plan` allows ten times as much for lagging replicas, but these were up to date.
     judge_losses_within(LAST_WRITES, &summary, 100)?;
     with(platform, "")?;
-    // Under another name: elsewhere a lost row is a failure.
+    // Not `acked_lost`, which elsewhere means a failure.
     Ok(json!({
         "acked": summary["acked"], "lost_as_said": summary["acked_lost_count"], "max_gap_ms": summary["max_gap_ms"],
     }))

@@ -1,4 +1,4 @@
-//! Planned changes under load: switchover, a new image member by member, an image that never becomes healthy.
+//! Planned changes under writes: a switchover, a rolling update, and an image that never becomes healthy.
 
 use std::path::PathBuf;
 use std::thread;
@@ -16,10 +16,10 @@ use crate::specs;
 use crate::writer::{Writer, connections, judge_losses};
 
 const WHOLE: Duration = Duration::from_secs(180);
-/// A gap of writes that a planned change may cause.
+/// The longest write gap that a planned change may cause.
 const GAP_MAX_MS: u64 = 3_000;
 
-/// A writer on a host that does not run the leader.
+/// Starts a writer on another host than the primary's.
 pub(crate) fn writer(platform: &Platform, name: &str) -> Result<Writer> {
     let service = platform.settings.service.as_str();
     platform.wait_healthy(service, WHOLE)?;
@@ -31,7 +31,7 @@ pub(crate) fn writer(platform: &Platform, name: &str) -> Result<Writer> {
     Ok(writer)
 }
 
-/// At most so many gaps, none longer than a planned change may cause.
+/// Checks that there are at most `most` gaps, none longer than `GAP_MAX_MS`.
 pub(crate) fn judge_gaps(summary: &Value, most: usize) -> Result<()> {
     let gaps = summary["gaps"].as_array().context("no gaps in the summary")?;
     ensure!(gaps.len() <= most, "{} gaps, at most {most}: {summary}", gaps.len());
@@ -44,7 +44,7 @@ pub(crate) fn samples(summary: &Value) -> Value {
     json!({ "acked": summary["acked"], "acked_lost": summary["acked_lost_count"], "gaps": summary["gaps"], "max_gap_ms": summary["max_gap_ms"] })
 }
 
-/// The leading role moves by command; clients see one short gap.
+/// A switchover may cause one short write gap.
 pub fn switchover(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
     let writer = writer(platform, "switchover")?;
@@ -67,7 +67,7 @@ pub(super) fn plan(platform: &Platform, yaml: &str) -> Result<PlanView> {
     serde_json::from_slice(&out.stdout).with_context(|| format!("no plan: {out:?}"))
 }
 
-/// The spec with another image than the one in force, so that an update can be shown again and again.
+/// Writes the spec with the image that is not running, so that the update can be repeated.
 pub(crate) fn other_image(platform: &Platform) -> Result<PathBuf> {
     for image in [specs::BEFORE, specs::IMAGE] {
         let path = platform.write_spec("next.yaml", &bootstrap::spec(platform, image)?)?;
@@ -78,7 +78,7 @@ pub(crate) fn other_image(platform: &Platform) -> Result<PathBuf> {
     bail!("neither image would change anything");
 }
 
-/// Replicas first, the leader last after a switchover; the coordinators' leader dies once in the middle.
+/// Runs a rolling update, and kills the leading coordinator after the first member.
 pub fn rolling_update(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
     let writer = writer(platform, "update")?;
@@ -107,7 +107,7 @@ pub fn rolling_update(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Applies an image that never becomes healthy: the update stops after one member, and the service goes on. The reason.
+/// Applies a broken image, and checks that the update pauses after one member without an outage. Returns the reason.
 pub fn paused(platform: &Platform, service: &str, yaml: &str) -> Result<String> {
     let path = platform.write_spec("broken.yaml", yaml)?;
     let out = platform.cli.output(&["--yes", "apply", &path.to_string_lossy()])?;
@@ -125,7 +125,7 @@ pub fn paused(platform: &Platform, service: &str, yaml: &str) -> Result<String> 
     Ok(paused.step)
 }
 
-/// The update pauses after one member and says why; rollback brings the old image back; writes never stop.
+/// The update must pause after one member, and a rollback must restore the old image, with at most one short write gap.
 pub fn broken_image(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
     let writer = writer(platform, "broken")?;
@@ -135,7 +135,7 @@ pub fn broken_image(platform: &Platform) -> Result<Value> {
     let summary = writer.finish()?;
     judge_losses(&summary, 300)?;
     judge_gaps(&summary, 1)?;
-    // The file that operators keep must say what runs.
+    // Make the applied spec match the image that runs.
     platform.apply(&bootstrap::spec(platform, specs::IMAGE)?)?;
     platform.wait_healthy(service, WHOLE)?;
     Ok(json!({ "reason": reason, "writes": samples(&summary) }))

@@ -1,4 +1,4 @@
-//! A Redis Cluster from one YAML file: made, broken in several ways, changed, and what a client saw of it.
+//! A Redis cluster under faults and planned changes, as a client sees it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;
@@ -21,11 +21,10 @@ use crate::suite::{Effect, Scenario};
 use crate::witnesses::Witnesses;
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses};
 
-/// Longest time until the service is as its spec says.
+/// The deadline for the service to become healthy.
 const WHOLE: Duration = Duration::from_secs(180);
 const DOCKER: Duration = Duration::from_secs(20);
 
-/// Every one of them, in the order of the test run.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-create",
@@ -110,7 +109,7 @@ pub const SCENARIOS: &[Scenario] = &[
     crate::scenarios::all_engines::confirmation::TAKEOVER,
     members::REDIS_KILL_ALL,
     crate::scenarios::all_engines::drills::REDIS,
-    // After all that expect the usual image: it leaves another one.
+    // It changes the image, so it follows the scenarios that expect the usual one.
     Scenario {
         name: "redis-rolling-update",
         what: "a Redis cluster is updated to another image under writes, without loss or a write gap above 3 s",
@@ -161,7 +160,7 @@ fn name(platform: &Platform) -> &str {
     platform.settings.cache_service.as_str()
 }
 
-/// A platform with the service, healthy; one with other services is taken down first.
+/// Creates the service, and waits until it is healthy. A platform with other services is destroyed first.
 ///
 /// # Errors
 /// It does not come up.
@@ -185,7 +184,7 @@ fn is_master(member: &MemberView) -> bool {
     member.role.as_deref() == Some("master")
 }
 
-/// Shard of a slot, as its number says.
+/// A member's shard, which is the tens of its slot number.
 fn shard(member: &MemberView) -> u32 {
     member.slot.index / 10
 }
@@ -230,7 +229,7 @@ pub fn writer(platform: &Platform, run: &str) -> Result<Writer> {
     Ok(writer)
 }
 
-/// A client for each member of the first shard, which has the hash slot of a client that knows no clusters.
+/// A witness for each member of the first shard, which owns the hash slot that a writer without cluster support uses.
 pub fn witnesses(platform: &Platform, lost: Option<&Host>) -> Result<Witnesses> {
     let first: Vec<MemberView> = members(platform)?.into_iter().filter(|member| shard(member) == 1).collect();
     Witnesses::start(platform, ("redis", name(platform)), &first, lost)
@@ -251,7 +250,7 @@ pub fn finish(platform: &Platform, writer: Writer, acked_min: u64, gap_max_ms: u
     Ok(samples(&summary))
 }
 
-/// One `apply` on an empty platform, then healthy.
+/// One `apply` on an empty platform must give a healthy, well-placed cluster.
 fn create(platform: &Platform) -> Result<Value> {
     if platform.status().is_ok_and(|status| !status.services.is_empty()) {
         platform.testbed.down(false, false)?;
@@ -283,7 +282,7 @@ fn kill_master(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// The report of a drill.
+/// Runs a drill against a primary, and returns its report.
 fn drill(platform: &Platform, run: &str, body: &str, more: &[&str]) -> Result<Value> {
     members(platform)?;
     let yaml = format!("drill: 1\nname: {run}\nservice: {}\ntarget: leader\n{body}", name(platform));
@@ -293,7 +292,7 @@ fn drill(platform: &Platform, run: &str, body: &str, more: &[&str]) -> Result<Va
     platform.cli.json(&words)
 }
 
-/// The samples of a drill, once the members are where they should be.
+/// Waits for health, checks the placement, and returns a drill's samples.
 fn samples_of(platform: &Platform, report: &Value) -> Result<Value> {
     let begin = Instant::now();
     let members = members(platform)?;
@@ -315,12 +314,12 @@ fn kill_master_held(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// The report of a drill that kills the first shard's master and holds its restart back.
+/// Runs a drill that kills the first shard's primary and blocks its restart, and returns the report.
 pub fn kill_held(platform: &Platform) -> Result<Value> {
     drill(platform, "redis-held", &format!("fault: kill-container\nhold: 20s\n{}", measured()), &[])
 }
 
-/// How a drill writes, and what it may cost.
+/// The load and thresholds of the drills.
 fn measured() -> String {
     format!(
         "writes_per_second: 40\nwarmup: 5s\nobserve: 120s\nthresholds: {{ rto: 60s, lost: {LAST_WRITES} }}\n"
@@ -350,7 +349,7 @@ fn switchover(platform: &Platform) -> Result<Value> {
         platform.cli.run(&["--yes", "service", "switchover", name(platform), "--to", &slot.to_string()])
     };
     go(heir)?;
-    // An operator's choice is not undone, although one host has two masters now.
+    // Rebalancing must not undo an operator's choice, even if one host now has two primaries.
     sleep(Duration::from_secs(20));
     let now = platform.service(name(platform))?;
     let leads = |slot: u32| now.members.iter().any(|m| m.slot.index == slot && is_master(m));
@@ -390,7 +389,7 @@ fn broken_image(platform: &Platform) -> Result<Value> {
     Ok(json!({ "reason": reason, "writes": samples }))
 }
 
-/// Keys of a member, asked inside its container.
+/// A member's number of keys.
 fn keys(host: &Host, member: &MemberView) -> Result<u64> {
     let id = container(host, member)?;
     let script =
@@ -399,7 +398,7 @@ fn keys(host: &Host, member: &MemberView) -> Result<u64> {
     said.trim().trim_start_matches("(integer) ").parse().with_context(|| format!("dbsize said {said}"))
 }
 
-/// The data of a master is removed and the server killed in the same moment: as after a disk that came back empty.
+/// Kills a primary and deletes its data, as if its disk had come back empty.
 fn emptied_master(platform: &Platform) -> Result<Value> {
     let writer = writer(platform, "emptied")?;
     sleep(Duration::from_secs(5));
@@ -430,7 +429,7 @@ fn emptied_master(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Keys of all masters together.
+/// The total number of keys of all primaries.
 pub fn keys_of_all(platform: &Platform, members: &[MemberView]) -> Result<u64> {
     let masters = members.iter().filter(|member| is_master(member));
     masters.map(|member| keys(&platform.testbed.host(member.host.as_str())?, member)).sum()
@@ -450,7 +449,7 @@ pub fn kill_at_once(platform: &Platform, members: &[MemberView]) -> Result<()> {
     Ok(())
 }
 
-/// Every member knows all the others and nobody who left.
+/// Checks that every member knows exactly as many nodes as there are members.
 pub fn judge_known(platform: &Platform, members: &[MemberView]) -> Result<()> {
     let known: BTreeMap<String, usize> = members
         .iter()
@@ -487,7 +486,7 @@ fn replicas(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Waits until so many masters have hash slots and all is well.
+/// Waits until the service is healthy with this many shards.
 fn spread_over(platform: &Platform, masters: usize) -> Result<()> {
     wait(&format!("{masters} shards"), WHOLE, || {
         let service = platform.service(name(platform))?;
@@ -499,14 +498,14 @@ fn spread_over(platform: &Platform, masters: usize) -> Result<()> {
     })
 }
 
-/// Hash slots move to a new shard while the writer writes, and the coordinators' leader dies while they do; then back.
+/// Adds a shard under writes, kills the leading coordinator during the migration, and removes the shard again.
 fn reshard(platform: &Platform) -> Result<Value> {
     let writer = writer(platform, "reshard")?;
     sleep(Duration::from_secs(10));
     let begin = Instant::now();
     let path = platform.write_spec("four.yaml", &sharded(platform, specs::REDIS, 4, 1))?;
     platform.cli.run(&["--yes", "apply", "--detach", &path.to_string_lossy()])?;
-    // Whatever the operation is called: it may have begun with the new members.
+    // Match the step's code, because the migration may be part of the operation that added the members.
     wait("hash slots that move", WHOLE, || {
         let operations: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
         let filling = ["redis-filling-shard", "redis-filling-shard-further"];

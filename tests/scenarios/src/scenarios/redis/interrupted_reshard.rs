@@ -1,4 +1,4 @@
-//! A hash slot whose move was cut off by the loss of its source: half of its keys are at each of two shards.
+//! A hash slot migration that is interrupted by the loss of its source, with half of the keys on each shard.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,6 @@ const KEYS: usize = 40;
 /// Hash slots of the first of three shards.
 const FIRST_SHARD: u32 = 5_461;
 
-/// Shown by itself.
 pub const TORN: Scenario = Scenario {
     name: "redis-torn-slot",
     what: "a hash slot migration that is interrupted by the loss of its source is repaired automatically, with all of its keys",
@@ -31,7 +30,7 @@ pub const TORN: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// A server, and how it is asked.
+/// A member's server, with its node ID.
 struct Server {
     host: Host,
     container: String,
@@ -49,7 +48,8 @@ impl Server {
         Ok(server)
     }
 
-    /// Commands, one a line, answered by one line each. Through standard input: a password is no argument of a process.
+    /// Runs one command per line, and returns the replies. They go through standard input, to keep passwords out of
+    /// arguments.
     fn says(&self, commands: &str) -> Result<String> {
         let script = format!(
             "export REDISCLI_AUTH=$(cat /muster/secrets/admin); redis-cli --user muster-admin --no-auth-warning <<END\n{commands}\nEND"
@@ -58,7 +58,7 @@ impl Server {
     }
 }
 
-/// A tag whose hash slot is of the first shard, and that hash slot.
+/// A hash tag that maps to the first shard, and its hash slot.
 fn tag(server: &Server) -> Result<(String, u32)> {
     for number in 0..64 {
         let tag = format!("torn{number}");
@@ -70,7 +70,7 @@ fn tag(server: &Server) -> Result<(String, u32)> {
     anyhow::bail!("no tag of the first shard")
 }
 
-/// Half of the keys of one hash slot are sent to another shard, as the engine's own tool does it.
+/// Migrates half of a hash slot's keys to another shard, as `redis-cli --cluster` would.
 fn tear(source: &Server, target: &Server) -> Result<(String, u32)> {
     let (tag, slot) = tag(source)?;
     let keys: Vec<String> = (0..KEYS).map(|number| format!("{{{tag}}}{number}")).collect();
@@ -112,7 +112,7 @@ fn torn(platform: &Platform) -> Result<Value> {
     let there = said.lines().filter(|line| line.contains(&tag)).count();
     ensure!(there == KEYS, "{there} of {KEYS} keys of the torn hash slot are left: {said}");
     let operations: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
-    // By the drill itself, if it was not over before.
+    // The repair may be part of the drill's operation.
     let mended_by = |op: &&OperationView| {
         op.log.iter().any(|(_, line)| line.contains("repairing an interrupted hash slot migration"))
     };

@@ -1,4 +1,4 @@
-//! One Redis master with replicas and proxies, from one YAML file: broken, moved, changed, and what a client saw of it.
+//! A replicated Redis under faults and planned changes, as a client sees it.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -18,13 +18,12 @@ use crate::suite::Scenario;
 use crate::witnesses::Witnesses;
 use crate::writer::{LAST_WRITES, Writer, connections_of, judge_losses, judge_losses_within};
 
-/// Longest time until the service is as its spec says.
+/// The deadline for the service to become healthy.
 const WHOLE: Duration = Duration::from_secs(120);
 const DOCKER: Duration = Duration::from_secs(20);
-/// Longer than anything would need to happen by itself.
+/// Long enough for an automatic failover, if there were one.
 const SPELL: Duration = Duration::from_secs(20);
 
-/// Every one of them.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-replicated-kill",
@@ -114,12 +113,12 @@ pub const SCENARIOS: &[Scenario] = &[
     crate::scenarios::all_engines::drills::REDIS_REPLICATED,
 ];
 
-/// Its own name: a cluster of the same name could not become this.
+/// Differs from the cluster's name, because a cluster cannot change to this mode.
 pub fn name(platform: &Platform) -> String {
     format!("{}-one", platform.settings.cache_service)
 }
 
-/// One master with so many replicas.
+/// The spec with this image and number of replicas.
 pub fn spec(platform: &Platform, image: &str, replicas: u32) -> String {
     let settings = &platform.settings;
     format!(
@@ -142,7 +141,7 @@ services:
     )
 }
 
-/// A platform with the service, healthy; one with other services is taken down first.
+/// Creates the service, and waits until it is healthy. A platform with other services is destroyed first.
 ///
 /// # Errors
 /// It does not come up.
@@ -273,7 +272,7 @@ fn broken_image(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// A replica that is gone counts for this long: what a lost master can take with it.
+/// The time after which a lost replica no longer counts for `min_replicas`.
 const COUNTS: Duration = Duration::from_secs(8);
 
 fn min_replicas(platform: &Platform) -> Result<Value> {
@@ -297,7 +296,7 @@ fn min_replicas(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// What the member's own server says of its role, asked inside its container.
+/// The role that the member's server reports.
 pub(super) fn role(host: &Host, member: &MemberView) -> Result<String> {
     let script =
         "REDISCLI_AUTH=$(cat /muster/secrets/admin) redis-cli --user muster-admin --no-auth-warning role";
@@ -327,7 +326,8 @@ fn dark(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Nobody leads while the host is silent; then the operator's word. The reason shown, and the time from word to writes.
+/// Checks that no replica is promoted, and then confirms the failover. Returns the prompt, and the milliseconds until the
+/// new primary is ready.
 fn silent_spell(platform: &Platform, service: &str, old: &MemberView) -> Result<(String, u64)> {
     let paused = wait("an operation that asks", Duration::from_secs(60), || {
         let operations: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
@@ -357,7 +357,7 @@ fn silent_spell(platform: &Platform, service: &str, old: &MemberView) -> Result<
     Ok((paused.step, now_ms() - begin))
 }
 
-/// The host comes back while no coordinator can be reached: what the old master's server says of itself.
+/// Boots the old primary's host while all coordinators are stopped, and checks that it starts as a replica.
 fn returned(platform: &Platform, host: &Host, old: &MemberView) -> Result<String> {
     for other in platform.hosts()?.iter().filter(|other| other.name() != host.name()) {
         other.unit_stop("muster-coordinator")?;

@@ -1,4 +1,4 @@
-//! S3 storage under faults and planned changes, with objects that are written through the proxies and read back whole.
+//! S3 under faults and planned changes. Objects are written through the proxies, and read back in full.
 
 use std::collections::BTreeMap;
 use std::thread::{self, sleep};
@@ -21,12 +21,11 @@ use crate::writer::{CA, Writer, connections_of, judge_losses, trust};
 
 const WHOLE: Duration = Duration::from_secs(240);
 const DOCKER: Duration = Duration::from_secs(60);
-/// Objects go on being written this long after everything is well again.
+/// How long to write after a recovery.
 const AFTER: Duration = Duration::from_secs(5);
-/// Time for which enough was written before a fault.
+/// How long to write before a fault.
 const BEFORE: Duration = Duration::from_secs(5);
 
-/// What is shown of S3.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "s3-create",
@@ -142,7 +141,7 @@ pub fn name(platform: &Platform) -> &str {
     platform.settings.s3.as_str()
 }
 
-/// A writer on a host that is not `avoided`, on an image and a state that are known.
+/// Waits until the service is healthy, and starts a writer on a host other than `avoided`.
 pub fn writer(platform: &Platform, what: &str, avoided: Option<&str>) -> Result<Writer> {
     platform.wait_healthy(name(platform), WHOLE)?;
     let hosts = platform.hosts()?;
@@ -190,7 +189,7 @@ fn starts(platform: &Platform, service: &ServiceView) -> Result<BTreeMap<String,
     Ok(starts)
 }
 
-/// One `apply`, then healthy with buckets and users; one deployment; the login that everybody knows is refused.
+/// One `apply` must give a healthy service that accepts its user, and rejects MinIO's default login.
 pub fn create(platform: &Platform) -> Result<Value> {
     platform.up()?;
     let begin = Instant::now();
@@ -215,7 +214,7 @@ pub fn kill_member(platform: &Platform) -> Result<Value> {
     finish(platform, writer)
 }
 
-/// All members restarted one after the other.
+/// Restarts all members in turn, under writes.
 pub fn rolling_restart(platform: &Platform) -> Result<Value> {
     let service = platform.wait_healthy(name(platform), WHOLE)?;
     let before = starts(platform, &service)?;
@@ -234,8 +233,8 @@ pub fn rolling_restart(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Most requests that may fail in any one run, percent. The bar of 1 % is on the median: a busy machine starts servers later and
-/// sends fewer requests.
+/// The percentage of requests that may fail in one run. The target of 1 % applies to the median, because a busy machine
+/// starts servers more slowly and sends fewer requests.
 const FAILED_MAX: f64 = 5.0;
 
 fn judge_failed(samples: &Value) -> Result<()> {
@@ -244,7 +243,7 @@ fn judge_failed(samples: &Value) -> Result<()> {
     Ok(())
 }
 
-/// Another build of the server: the first two back to back, then the third; and back again.
+/// Updates to another build of the server, under writes.
 pub fn rolling_update(platform: &Platform) -> Result<Value> {
     let writer = writer(platform, "update", None)?;
     let from = platform.service(name(platform))?.revision;
@@ -259,7 +258,7 @@ pub fn rolling_update(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// A server that ends at once: the update pauses before any member is touched, rollback works.
+/// An image that exits at once must pause the update before any member restarts.
 pub fn broken_image(platform: &Platform) -> Result<Value> {
     let before = starts(platform, &platform.wait_healthy(name(platform), WHOLE)?)?;
     let writer = writer(platform, "broken", None)?;
@@ -273,7 +272,7 @@ pub fn broken_image(platform: &Platform) -> Result<Value> {
     ensure!(paused.state == OperationState::NeedsOperator, "the operation is {:?}", paused.state);
     let reason = paused.step.clone();
     let now = platform.service(name(platform))?;
-    // Its throw-away drive told: no member was touched.
+    // The trial on a temporary drive has rejected the image.
     ensure!(now.members.iter().all(|m| m.ready), "members were touched: {:?}", now.members);
     ensure!(starts(platform, &now)? == before, "members were started again");
     ensure!(now.health.word == HealthWord::Healthy, "health {:?}", now.health);
@@ -287,7 +286,7 @@ pub fn broken_image(platform: &Platform) -> Result<Value> {
     Ok(json!({ "reason": reason, "writes": samples }))
 }
 
-/// Every member's container is killed at once and held back by nothing: all come back alone.
+/// Kills all members at once. They must recover automatically.
 pub fn full_stop(platform: &Platform) -> Result<Value> {
     let service = platform.wait_healthy(name(platform), WHOLE)?;
     let writer = writer(platform, "full-stop", None)?;
@@ -309,13 +308,13 @@ pub fn full_stop(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Healthy, and every drive has what was written while its server was away: any host may be lost.
+/// Waits until the service is healthy, which includes healing every drive.
 pub fn wait_whole(platform: &Platform) -> Result<()> {
     platform.wait_healthy(name(platform), WHOLE).map(drop)
 }
 
-/// A host that does not come back: its member is replaced on a spare one with an empty drive, healed, and no other
-/// member is started again. Then it does come back, out of the coordinators' reach at first.
+/// A lost host's member is replaced on a spare host and healed, without restarting the others. The host then returns, at
+/// first without reaching the coordinators.
 pub fn replace(platform: &Platform) -> Result<Value> {
     wait_whole(platform)?;
     let (lost, host) = first_member(platform)?;
@@ -342,7 +341,7 @@ pub fn replace(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Seconds until another host has the slot, and until its drive is full; what status said meanwhile.
+/// The seconds until the slot is on another host and until it is healed, and the healing reasons in the status.
 fn replaced(platform: &Platform, lost: &MemberView, begin: Instant) -> Result<(f64, f64, Vec<String>)> {
     wait("the member on another host", Duration::from_secs(120), || {
         let now = platform.service(name(platform))?;
@@ -399,12 +398,12 @@ pub fn signed(host: &Host, login: &str, method: &str, url: &str, body: &str) -> 
     Ok((code.to_owned(), body.to_owned()))
 }
 
-/// Nothing but the login of the spec lets anybody in, and a member without its login files does not start.
+/// Checks that MinIO's default login is rejected, and that a server without its credential files does not start.
 fn logins(platform: &Platform) -> Result<Value> {
     let (member, host) = first_member(platform)?;
     let address = member.addresses.values().next().context("no address")?.clone();
     let url = format!("http://{address}:9000/");
-    // Its own logins get in the same way: otherwise a refusal would say nothing.
+    // A valid login must pass the same request, or the rejection would prove nothing.
     let app = Login::of(platform, name(platform), "app")?;
     let (let_in, _) = signed(&host, &app.login, "GET", &url, "")?;
     let (known, _) = signed(&host, "minioadmin:minioadmin", "GET", &url, "")?;

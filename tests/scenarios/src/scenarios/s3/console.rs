@@ -1,4 +1,4 @@
-//! The web console of S3: people come to it through the proxies, from a network in which the objects themselves are out of reach.
+//! MinIO's web console is reachable through the proxies, from a network that cannot reach the S3 API.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub const CONSOLE: Scenario = Scenario {
 };
 
 const WHOLE: Duration = Duration::from_secs(180);
-/// An application in the network from which people come.
+/// An app in the `proxy` network, from which browsers connect.
 const VISITOR: &str = "visitor";
 
 fn console(platform: &Platform) -> Result<Value> {
@@ -61,7 +61,7 @@ fn login(urls: &[String]) -> Result<(String, String)> {
     Ok((user.to_owned(), password.to_owned()))
 }
 
-/// What is answered to a login over TLS, and then to a look at the session that it gave.
+/// The HTTP statuses of a login over TLS, and of a following request for its session.
 fn enter(host: &Host, url: &str, user: &str, password: &str) -> Result<String> {
     let body = json!({ "accessKey": user, "secretKey": password });
     let ask = format!("curl -s -m 10 --cacert {CA} -o /dev/null -w '%{{http_code}}'");

@@ -1,4 +1,4 @@
-//! A lost host of S3 with and without the reset of connections to it, in one run: what a client waited for.
+//! Compares S3's read and write gaps after a host loss, with and without the agents' connection resets.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const WHOLE: Duration = Duration::from_secs(240);
 /// How long the servers run without agents. They stop writing to a lost peer after about 30 s.
 const ALONE: Duration = Duration::from_secs(75);
 
-/// Times of one loss: the last answer before the longest pause since, and the first one after it.
+/// The times of the responses before and after a gap.
 struct Pause {
     from: u64,
     to: u64,
@@ -47,7 +47,7 @@ fn longest(answers: &[u64], since: u64) -> Result<Pause> {
 fn compared(platform: &Platform) -> Result<Value> {
     let service = platform.wait_healthy(name(platform), WHOLE)?;
     let leader = platform.leading_coordinator()?;
-    // A coordinators' election in between would be measured too.
+    // Spare the leading coordinator, whose election would add to the gap.
     let host_of = |member: &muster_model::view::MemberView| platform.testbed.host(member.host.as_str());
     let hosts: Vec<Host> = service.members.iter().map(host_of).collect::<Result<_>>()?;
     let victim = hosts.iter().find(|host| host.name() != leader.name()).context("no such host")?;
@@ -94,7 +94,7 @@ fn compared(platform: &Platform) -> Result<Value> {
     platform.wait_healthy(name(platform), WHOLE)?;
     sleep(Duration::from_secs(5));
     drop(reader);
-    // Proxies of a host that is down get a place elsewhere.
+    // Proxies move when their host is marked down.
     let now = connections_of(platform, name(platform), "write")?;
     let summary = writer.with_endpoints(&now)?.finish()?;
     judge_losses(&summary, 100)?;
@@ -109,7 +109,7 @@ fn compared(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// Cuts the host's power: when, and when the coordinators called it down.
+/// Cuts the host's power. Returns the time of the cut, and when the host was seen marked down.
 fn lose(platform: &Platform, host: &Host) -> Result<(u64, u64)> {
     let at = now_ms();
     host.kill()?;

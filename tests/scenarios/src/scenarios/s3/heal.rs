@@ -1,5 +1,5 @@
-//! What was written while a member of S3 was away is completed on it before another one may be given up, although the
-//! servers that took it were killed and remember nothing of it.
+//! Objects written while an S3 member was down are healed before the service is healthy again, even if the other servers
+//! were killed and lost their heal queues.
 
 use std::thread::sleep;
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! A server of S3 that was replaced comes back with its host while no coordinator is in reach: it runs as before, and stores
-//! nothing.
+//! A replaced S3 server returns while its host cannot reach the coordinators. It runs, but must store nothing.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -14,10 +13,10 @@ use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
 
-/// Its entrypoint says after 20 s that it may be given requests, whatever it can do.
+/// Twice the 20 s after which its entrypoint reports it as ready regardless of its state.
 const LASTS: Duration = Duration::from_secs(40);
 
-/// Starts the host, tries to store objects through its old server, then lets the coordinators reach it. What was answered.
+/// Boots the host without access to the coordinators, and tries to write through its old server. Returns the HTTP statuses.
 pub fn comes_back(platform: &Platform, lost: &MemberView, host: &Host) -> Result<BTreeSet<String>> {
     let (address, port) = (host.address(), platform.settings.port);
     for end in ["saddr", "daddr"] {

@@ -1,4 +1,4 @@
-//! A second S3 service beside the first, laid out and declared otherwise: two drives on each host, versions, own policies.
+//! A second S3 service with two drives per host, versioning and a custom policy.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub const WIDE: Scenario = Scenario {
 };
 
 const WHOLE: Duration = Duration::from_secs(240);
-/// Longer than *down* and all that follows on it.
+/// Longer than failure detection and the reactions to it.
 const DARKNESS: Duration = Duration::from_secs(30);
 const AFTER: Duration = Duration::from_secs(5);
 const BUCKET: &str = "records";
@@ -50,7 +50,7 @@ fn declared(name: &str) -> String {
     )
 }
 
-/// The bucket keeps versions, and the visitor sees what its policy says and nothing else.
+/// Checks that the bucket keeps versions, and that the visitor has only the access in its policy.
 fn judge_declared(platform: &Platform, service: &str) -> Result<Value> {
     let host = platform.hosts()?.into_iter().next().context("no host")?;
     let (app, visitor) = (Login::of(platform, service, "app")?, Login::of(platform, service, VISITOR)?);

@@ -1,5 +1,4 @@
-//! Relays beside the servers of S3: read from the monitoring network and from no other, by nobody through the proxies; what it
-//! takes to turn them on and off.
+//! Enables and disables S3's metrics, which must be readable only through the relays in the monitoring network.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +25,7 @@ pub const METRICS: Scenario = Scenario {
 
 const SOON: Duration = Duration::from_secs(30);
 const WHOLE: Duration = Duration::from_secs(180);
-/// Where Prometheus would be, and an application that uses the storage.
+/// An app that stands in for Prometheus, and a client of the storage, each with its network.
 const WATCHER: (&str, &str) = ("watcher", "monnet");
 const CLIENT: (&str, &str) = ("shopfront", "stornet");
 
@@ -52,15 +51,15 @@ fn metrics(platform: &Platform) -> Result<Value> {
     Ok(json!({ "on": on, "series": series }))
 }
 
-/// What a page has that says that it is of the engine that its label names.
+/// For each `engine` label, the prefix of a metric that its page must have.
 const OWN: [(&str, &str); 3] = [
     ("s3", "minio_node_"),
     ("s3-cluster", "minio_cluster_health_status"),
     ("haproxy", "haproxy_backend_status{proxy=\"s3\""),
 ];
 
-/// The relays give the page of each server and proxy, and one of them all, to the watcher, and nothing to the client. The number
-/// of series, by engine and slot.
+/// Checks that only the watcher can read the metrics of each server, each proxy and the cluster. Returns the number of
+/// series by engine and slot.
 fn read(platform: &Platform, service: &str) -> Result<BTreeMap<String, usize>> {
     platform.wait_healthy(&format!("{service}-relay"), WHOLE)?;
     let servers = platform.wait_healthy(service, WHOLE)?.members.len();
@@ -90,7 +89,7 @@ fn read(platform: &Platform, service: &str) -> Result<BTreeMap<String, usize>> {
     Ok(series)
 }
 
-/// A client gets them neither from the proxies, however it writes the path, nor from a server.
+/// Checks that a client gets no metrics from a server or a proxy, even with a percent-encoded path.
 fn refused(platform: &Platform, service: &str) -> Result<()> {
     let proxies = platform.wait_healthy(&format!("{service}-proxy"), WHOLE)?;
     let proxy =

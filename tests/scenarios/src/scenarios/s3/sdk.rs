@@ -1,4 +1,4 @@
-//! What an application sees that talks to S3 through an SDK as it comes, while every server is restarted.
+//! A client with boto3's default retries, during a rolling restart of S3.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub const SDK: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// Debian's, not the one that somebody's PATH begins with: it has the SDK.
+/// Debian's Python, which has boto3, unlike another one that may be first in `PATH`.
 const PYTHON: &str = "/usr/bin/python3";
 const PROGRAM: &str = "/var/lib/muster/s3-sdk.py";
 const CONFIG: &str = "/var/lib/muster/s3-sdk.json";
@@ -74,7 +74,7 @@ fn write(host: &Host, path: &str, text: &str) -> Result<()> {
     exec(host, &["sh", "-c", "umask 077; printf '%s' \"$2\" >\"$1\"", "sh", path, text]).map(drop)
 }
 
-/// Tells it to end, and what it saw.
+/// Stops the client, and returns its summary.
 fn end(host: &Host) -> Result<Value> {
     exec(host, &["pkill", "-TERM", "-f", &format!("^{PYTHON} {PROGRAM}")])?;
     wait("the SDK's client to end", ENDED, || {

@@ -1,4 +1,4 @@
-//! `muster audit exposure` from outside of the hosts: clean, with a listener that nobody declared, clean again.
+//! Runs `muster audit exposure` from outside the hosts, with and without an undeclared listener.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -21,11 +21,11 @@ pub const AUDIT: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// Docker's own port without TLS: among those that are tried unasked, and nobody declares it.
+/// Docker's plaintext port, which the audit probes by default and no spec declares.
 const FORGOTTEN: u16 = 2_375;
 const WHOLE: Duration = Duration::from_secs(120);
 
-/// What is open and not declared, as `HOST:PORT`, and how many ports were tried. The exit code agrees.
+/// The undeclared open ports as `HOST:PORT`, and the number of probes. Also checks the exit code.
 fn exposed(platform: &Platform, words: &[&str]) -> Result<(BTreeSet<String>, u64)> {
     let coordinators = platform.status()?.coordinators.len();
     let out = platform.cli.output(&[&["-o", "json", "audit", "exposure"], words].concat())?;

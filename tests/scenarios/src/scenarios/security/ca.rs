@@ -1,4 +1,4 @@
-//! The platform's CA is rotated under load: nobody who is there notices, nobody who was left behind gets in.
+//! Rotates the platform's CA under writes. Connected clients must not notice, and old credentials must be rejected.
 
 use std::fs;
 use std::thread::sleep;
@@ -29,15 +29,15 @@ pub const ALL_ENGINES: Scenario = Scenario {
 };
 
 const WHOLE: Duration = Duration::from_secs(180);
-/// Within which a cluster of this size must have its new CA.
+/// The deadline for the rotation.
 const ROTATED_MAX: Duration = Duration::from_secs(60);
-/// Longest gap of a client that was connected before.
+/// The longest write gap of an already connected client.
 const GAP_MAX_MS: u64 = 500;
 /// What a Galera donor runs. Its client gets the server's cross-signed chain.
 const STATE_TRANSFER: &str =
     "mariadb-backup --defaults-file=/muster/mariadb.cnf --backup --user=mysql --stream=mbstream >/dev/null";
 
-/// A writer is connected throughout; one begins with the CA of before, one with the new one.
+/// One writer stays connected throughout. Afterwards one connects with the old CA, and one with the new.
 pub fn rotate(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
     let before = platform.wait_healthy(service, WHOLE)?.members;
@@ -69,7 +69,7 @@ pub fn rotate(platform: &Platform) -> Result<Value> {
     })?;
     sleep(Duration::from_secs(3));
 
-    // Applications elsewhere still have the CA of before.
+    // External clients still trust only the old CA.
     tls::strangers(&host, "postgres", door)?;
     let late = Writer::of("postgres", host.clone(), "ca-late", &urls, 9_372)?;
     late.wait_steady()?;
@@ -93,7 +93,7 @@ pub fn rotate(platform: &Platform) -> Result<Value> {
                "sessions": sessions, "slept": slept }))
 }
 
-/// The same with every engine: containers stay, writers go on, and new ones begin with the new CA.
+/// The same with every engine. No container may restart, and new writers must connect.
 fn all_engines(platform: &Platform) -> Result<Value> {
     platform::wait_whole(platform)?;
     let hosts = platform.hosts()?;
@@ -127,14 +127,14 @@ pub(crate) fn sessions(hosts: &[Host]) -> Result<Vec<usize>> {
     hosts.iter().map(count).collect()
 }
 
-/// How many lines of a unit's log have these words.
+/// The number of lines in a unit's log that contain this text.
 pub(crate) fn said(host: &Host, unit: &str, words: &str) -> Result<usize> {
     let log = host.log_file(unit);
     let text = fs::read_to_string(&log).with_context(|| format!("reading {}", log.display()))?;
     Ok(text.lines().filter(|line| line.contains(words)).count())
 }
 
-/// An operator, and a join token, of the CA before.
+/// Checks that an operator's context and a join token from before the rotation are rejected.
 fn left_behind(platform: &Platform, context: &std::path::Path, host: &Host, token: &str) -> Result<String> {
     let program = platform.testbed.config().bin_dir.join("muster");
     let out = Cli::new(&program, context).output(&["-o", "json", "status"])?;

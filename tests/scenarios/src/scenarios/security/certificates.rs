@@ -1,4 +1,4 @@
-//! Certificates that are renewed while everything runs, and a host whose agent has its key taken back.
+//! Certificate renewal under writes, and the revocation of a host's key.
 
 use std::slice::from_ref;
 use std::thread::sleep;
@@ -19,7 +19,7 @@ use crate::scenarios::network::dead_host::went_down;
 use crate::suite::Scenario;
 use crate::writer::{judge_losses, trust};
 
-/// On a platform of their own: a key that had many certificates lately is given no more for a while.
+/// These need their own platform, because the renewals count against each key's rate limit.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "certificates-renew",
@@ -40,20 +40,20 @@ pub const SCENARIOS: &[Scenario] = &[
 const AGENT: &str = "muster-agent";
 const SOON: Duration = Duration::from_secs(30);
 
-/// What coordinators read when they start, and the setting in it.
+/// The coordinators' environment file, and the variable for the certificate lifetime.
 pub(crate) const ENVIRONMENT: &str = "/etc/muster/coordinator.env";
 const LIFE: &str = "MUSTER_CERTIFICATE_LIFE_S";
-/// How long certificates live meanwhile. Each is renewed after a third of that.
+/// The certificates' lifetime in this test. Each is renewed after a third of it.
 const SPAN: Duration = Duration::from_secs(90);
-/// After so many renewals the first certificates have run out.
+/// Enough renewals for the first certificates to expire.
 const RENEWALS: usize = 4;
 const RENEWED: Duration = Duration::from_secs(240);
 
-/// Longest time from the answer to `host revoke` until the agent has no session any more.
+/// The deadline from the response to `host revoke` until the agent's session ends.
 const CUT_OFF: Duration = Duration::from_secs(2);
-/// Time in which an agent that may would have a session again.
+/// Long enough for the agent to reconnect, if it could.
 const WATCHED: Duration = Duration::from_secs(10);
-/// Longest pause of a client while only an agent is away: no election is as short.
+/// The longest write gap while only an agent is disconnected. Any failover would take longer.
 const STEADY_MS: u64 = 2_000;
 
 fn renew(platform: &Platform) -> Result<Value> {
@@ -68,7 +68,7 @@ fn renew(platform: &Platform) -> Result<Value> {
     let restored = restarted(platform, &coordinators, &usual);
     let mut samples = shown?;
     restored?;
-    // Agents have dialled these coordinators with certificates that still run out soon, and no session outlives its own.
+    // Agents reconnected with short-lived certificates, and a session ends when its certificate expires.
     sleep(SPAN + WATCHED);
     wait_well(platform)?;
     let down = called_down(platform, begin)?;
@@ -79,7 +79,7 @@ fn renew(platform: &Platform) -> Result<Value> {
     let summary = writer.finish()?;
     judge_losses(&summary, 500)?;
     let unanswered = summary["unknown"].as_u64().context("no number of rows without an answer")?;
-    // The last row may wait for its answer when the writer is stopped.
+    // The last row may be unanswered when the writer stops.
     ensure!(unanswered <= 1, "a connection of the writer ended: {summary}");
     for key in ["acked", "acked_lost_count", "max_gap_ms"] {
         samples[key] = summary[key].clone();
@@ -87,7 +87,7 @@ fn renew(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Changes what coordinators read when they start, and restarts them one by one.
+/// Runs a script that reconfigures each coordinator, and restarts them one by one.
 pub(crate) fn restarted(platform: &Platform, coordinators: &[Host], change: &str) -> Result<()> {
     coordinators.iter().try_for_each(|host| exec(host, &["sh", "-ec", change]).map(drop))?;
     for host in coordinators {
@@ -97,9 +97,9 @@ pub(crate) fn restarted(platform: &Platform, coordinators: &[Host], change: &str
     Ok(())
 }
 
-/// How often each agent and each coordinator renewed its certificate, while every agent kept its session.
+/// Waits for `RENEWALS` renewals by every agent and coordinator, and checks that no agent reconnected.
 fn renewed_by_all(platform: &Platform, hosts: &[Host], coordinators: &[Host]) -> Result<Value> {
-    // Usual certificates live for 30 days: with a new CA everybody has a short one at once.
+    // Existing certificates last 30 days. A CA rotation replaces them all with short-lived ones.
     platform.cli.run(&["--yes", "ca", "rotate"])?;
     let (dialled, before) = (sessions(hosts)?, renewals(hosts, coordinators)?);
     let after = wait("renewed certificates", RENEWED, || {
@@ -114,7 +114,7 @@ fn renewed_by_all(platform: &Platform, hosts: &[Host], coordinators: &[Host]) ->
     Ok(json!({ "renewals": times, "sessions": now }))
 }
 
-/// So far, of each agent and then of each coordinator.
+/// The number of renewals so far, for each agent and then each coordinator.
 fn renewals(hosts: &[Host], coordinators: &[Host]) -> Result<Vec<usize>> {
     let agents = hosts.iter().map(|host| said(host, AGENT, "certificate renewed"));
     agents
@@ -122,7 +122,7 @@ fn renewals(hosts: &[Host], coordinators: &[Host]) -> Result<Vec<usize>> {
         .collect()
 }
 
-/// The host is a guest: one more than the platform has, so that all others can be compared afterwards.
+/// Revokes an additional host, so that the platform's own hosts must stay unchanged.
 fn revoke(platform: &Platform) -> Result<Value> {
     wait_well(platform)?;
     let members = platform.service(platform.settings.service.as_str())?.members.len();
@@ -136,7 +136,7 @@ fn revoke(platform: &Platform) -> Result<Value> {
     let shown = taken_back(platform, guest, members);
     guest.kill()?;
     let forgotten = forget(platform, guest, members);
-    // Other items take every host that there is for one of the platform's.
+    // Other scenarios assume that every emulated host belongs to the platform.
     platform.testbed.remove(guest)?;
     let samples = shown?;
     forgotten?;
@@ -146,7 +146,7 @@ fn revoke(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// The guest serves, is cut off and wiped, and serves again under the same name.
+/// The host gets a member, is revoked and wiped, and rejoins under the same name.
 fn taken_back(platform: &Platform, guest: &Host, members: usize) -> Result<Value> {
     let service = platform.settings.service.as_str();
     let serve = || join(platform, guest).and_then(|()| scale(platform, guest, service, members + 1, 1));
@@ -158,7 +158,7 @@ fn taken_back(platform: &Platform, guest: &Host, members: usize) -> Result<Value
     Ok(samples)
 }
 
-/// The agent is refused whatever it tries; what runs beside it does not notice.
+/// Revokes the host. Its agent must stay disconnected, and its containers must keep running.
 fn cut_off(platform: &Platform, guest: &Host) -> Result<Value> {
     let running = databases(platform)?;
     let writer = writer(platform, platform.hosts()?.first().context("no host")?)?;
@@ -186,7 +186,7 @@ fn cut_off(platform: &Platform, guest: &Host) -> Result<Value> {
     }))
 }
 
-/// Neither a new start of its agent nor a token helps: the key is what was taken back.
+/// Checks that the revoked key cannot rejoin with a new token, and restarts the agent.
 fn host_stays_out(platform: &Platform, guest: &Host) -> Result<()> {
     guest.unit_stop(AGENT)?;
     let joined = platform.adopt(guest);
@@ -198,21 +198,21 @@ fn host_stays_out(platform: &Platform, guest: &Host) -> Result<()> {
     Ok(())
 }
 
-/// What docs/guides/access.md says of a host that was taken over.
+/// Wipes a compromised host, as in docs/guides/access.md.
 fn wipe(guest: &Host) -> Result<()> {
     for unit in [AGENT, "muster-mesh"] {
         guest.unit_stop(unit)?;
     }
-    // It asks whether the host still belongs to a platform, and a connection that is cut off meanwhile is no answer.
+    // Retry: `uninstall` checks the host's membership, and a dropped connection is inconclusive.
     let words = ["muster-agent", "uninstall", "--yes", "--volumes"];
     wait("nothing of ours on the host", SOON, || exec(guest, &words)).map(drop)
 }
 
-/// The service gives up its member there, and the platform the host, which is down and confirms nothing.
+/// Scales the service in and removes the host, which is down and so confirms no stop.
 fn forget(platform: &Platform, guest: &Host, members: usize) -> Result<()> {
     let (service, members) = (platform.settings.service.as_str(), members.to_string());
     let scale = ["--yes", "service", "scale", service, &members, "--detach"];
-    // Refused if anything of the platform changed since it was looked at.
+    // Retry, because a concurrent change makes the command stale.
     wait("the member given up", SOON, || platform.cli.run(&scale))?;
     let remove = ["--yes", "host", "remove", guest.name()];
     wait("the host removed", WHOLE, || platform.cli.run(&remove)).map(drop)

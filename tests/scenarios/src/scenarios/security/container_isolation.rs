@@ -1,4 +1,4 @@
-//! What somebody can do who took over a container: its rights, the kernel's settings, the host, the way out.
+//! What a compromised container can reach: privileges, kernel settings, the host, and the network outside.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -29,12 +29,12 @@ pub const INSIDE: Scenario = Scenario {
 
 const WHOLE: Duration = Duration::from_secs(180);
 const DOCKER: Duration = Duration::from_secs(60);
-/// Where clouds tell a server its secrets.
+/// The address of cloud metadata services, which hold a server's credentials.
 const METADATA: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)), 80);
-/// The network of the spec whose members may open connections that leave it.
+/// The network with `egress: allow`.
 const OUTWARD: &str = "proxy";
 
-/// Run by the application's own user; each prints what it got at, so nothing is right.
+/// Scripts that run as the app's user. Each prints what it could access, so it passes with no output.
 const PROBES: &[(&str, &str)] = &[
     ("no socket", "find / '(' -path /proc -o -path /sys ')' -prune -o -type s -print"),
     ("no disk", "find /dev -type b"),
@@ -45,7 +45,7 @@ const PROBES: &[(&str, &str)] = &[
     ),
 ];
 
-/// How often each probe was right, and what was wrong.
+/// The number of passes of each probe, and the failures.
 #[derive(Default)]
 struct Found {
     right: BTreeMap<&'static str, usize>,
@@ -78,11 +78,11 @@ fn inside(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// Every member's own rights, and what applications get at.
+/// Checks every member's privileges, and what each app can access.
 fn probe_all(platform: &Platform, status: &PlatformView, found: &mut Found) -> Result<()> {
     let ports = listening(platform)?;
     for service in &status.services {
-        // One that leaves is in no plan any more.
+        // A retiring member is no longer in its host's plan.
         for member in service.members.iter().filter(|member| member.state != "retiring") {
             let host = platform.testbed.host(member.host.as_str())?;
             let who = format!("{} on {}", member.slot, host.name());
@@ -101,7 +101,7 @@ fn probe_all(platform: &Platform, status: &PlatformView, found: &mut Found) -> R
     Ok(())
 }
 
-/// What the kernel says of its first process.
+/// Checks the user, capabilities and limits of a container's main process in `/proc`.
 fn rights(process: &str, rendered: &Rendered, who: &str, found: &mut Found) -> Result<()> {
     let status = fs::read_to_string(format!("{process}/status"))?;
     let of = |key: &str| {
@@ -124,7 +124,7 @@ fn rights(process: &str, rendered: &Rendered, who: &str, found: &mut Found) -> R
     }
     let gains = of("NoNewPrivs")?.concat();
     found.add("no new privileges", who, gains == "1", &gains);
-    // A core dump is a member's memory, passwords included, in its data directory.
+    // A core dump would write the member's memory, with its passwords, to its data directory.
     let limits = fs::read_to_string(format!("{process}/limits"))?;
     let core = limits.lines().find_map(|line| line.strip_prefix("Max core file size")).context("no limit")?;
     let core: Vec<&str> = core.split_whitespace().take(2).collect();
@@ -132,10 +132,10 @@ fn rights(process: &str, rendered: &Rendered, who: &str, found: &mut Found) -> R
     Ok(())
 }
 
-/// What its user gets at in the container.
+/// Runs `PROBES` in a container.
 fn reach(host: &Host, id: &str, who: &str, found: &mut Found) -> Result<()> {
     for &(probe, script) in PROBES {
-        // The last word shows that the probe ran to its end.
+        // The final marker proves that the probe completed.
         let script = format!("{{ {script}; }} 2>/dev/null; echo end");
         let said = host.docker(&["exec", id, "sh", "-c", &script], DOCKER)?;
         let got = said.trim().strip_suffix("end").with_context(|| format!("{who}: {probe} did not end"))?;
@@ -144,7 +144,7 @@ fn reach(host: &Host, id: &str, who: &str, found: &mut Found) -> Result<()> {
     Ok(())
 }
 
-/// Of the hosts' ports only coordinators answer, and only where egress is allowed. The metadata never does.
+/// Checks that an app reaches no host port except the coordinators' with egress, and never the metadata service.
 fn ways_out(
     platform: &Platform,
     status: &PlatformView,
@@ -171,7 +171,7 @@ fn ways_out(
     Ok(())
 }
 
-/// A cloud's metadata service: it answers every host, from beyond the host's own way out.
+/// Starts a mock metadata service on the testbed's router, and checks that every host reaches it.
 fn metadata(platform: &Platform) -> Result<Planted> {
     metadata_address(platform, "replace")?;
     let network = format!("/run/netns/{}", router(platform));
@@ -189,7 +189,7 @@ pub(crate) fn router(platform: &Platform) -> String {
     format!("{}.wan", platform.testbed.config().prefix)
 }
 
-/// Gives the router the metadata's address, or takes it away.
+/// Adds the metadata address to the router, or removes it.
 fn metadata_address(platform: &Platform, verb: &str) -> Result<()> {
     let address = format!("{}/32", METADATA.ip());
     let mut ip = Command::new("ip");

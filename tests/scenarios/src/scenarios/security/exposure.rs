@@ -1,5 +1,5 @@
-//! Every listening port of every member and host, and ports at random, tried from clients in every network: what answers
-//! is exactly what the plans declare.
+//! Probes all listening ports and some random ones, on every member and host, from clients in four networks. Exactly the
+//! ports that the host plans declare must be open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -32,14 +32,14 @@ pub const EXPOSURE: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// Networks, and whether members in them may open connections that leave the network.
+/// The networks, and whether each allows egress.
 const NETWORKS: &[(&str, bool)] =
     &[("dbnet", false), ("cachenet", false), ("stornet", false), ("proxy", true)];
 const AT_RANDOM: u64 = 200;
-/// Nobody declares it; a listener of ours in every member's network shows that the filter is what keeps it shut.
+/// An undeclared port with a test listener in every member, so that only the firewall can close it.
 const PLANTED: u16 = 47_001;
 
-/// What a member declares, and where.
+/// A member's address, with its declared ports.
 struct Target {
     of: String,
     address: IpAddr,
@@ -128,7 +128,7 @@ fn tried(platform: &Platform, status: &PlatformView) -> Result<Value> {
     }))
 }
 
-/// All from one source: how many tries, how many answers, what is wrong.
+/// Probes everything from one source. Returns the numbers of probes and of open ports, and the failures.
 fn from(
     source: &Source,
     targets: &[Target],
@@ -162,13 +162,13 @@ fn from(
     Ok((all.len(), found.len(), wrong))
 }
 
-/// What a host's agent was told last.
+/// The host plan that a host's agent has stored.
 pub(crate) fn plan(host: &Host) -> Result<HostPlan> {
     let text = fs::read_to_string(host.var_lib().join("muster/agent/plan.json"))?;
     serde_json::from_str(&text).context("the stored plan")
 }
 
-/// What the hosts' plans declare, of all members but our clients.
+/// The targets in all host plans, except this test's clients.
 fn targets(platform: &Platform) -> Result<Vec<Target>> {
     let mut all = Vec::new();
     for host in platform.hosts()? {
@@ -211,7 +211,7 @@ fn sources(platform: &Platform, status: &PlatformView) -> Result<Vec<Source>> {
     Ok(all)
 }
 
-/// The first process of a container, as this machine sees it.
+/// The path on this machine of the `/proc` entry of a container's main process.
 pub(crate) fn process(host: &Host, container: &str) -> Result<String> {
     let words = ["inspect", "-f", "{{.State.Pid}}", container];
     let inside = host.docker(&words, std::time::Duration::from_secs(20))?;
@@ -219,7 +219,7 @@ pub(crate) fn process(host: &Host, container: &str) -> Result<String> {
     Ok(format!("/proc/{root}/root/proc/{}", inside.trim()))
 }
 
-/// Every TCP port that anybody listens on, in the hosts and in all their containers.
+/// All listening TCP ports on the hosts and in their containers.
 pub(crate) fn listening(platform: &Platform) -> Result<BTreeSet<u16>> {
     let mut ports = BTreeSet::new();
     for host in platform.hosts()? {
@@ -237,7 +237,7 @@ pub(crate) fn listening(platform: &Platform) -> Result<BTreeSet<u16>> {
     Ok(ports)
 }
 
-/// The port of a line of `/proc/net/tcp` that is a listener's.
+/// The port in a line of `/proc/net/tcp`, if its socket is listening.
 fn listener(line: &str) -> Option<u16> {
     let mut words = line.split_whitespace();
     let local = words.nth(1)?;
@@ -245,7 +245,7 @@ fn listener(line: &str) -> Option<u16> {
     (state == "0A").then(|| u16::from_str_radix(local.rsplit(':').next()?, 16).ok()).flatten()
 }
 
-/// Ports that nobody chose.
+/// Up to `AT_RANDOM` random ports.
 fn at_random() -> BTreeSet<u16> {
     let mut seed = now_ms() | 1;
     let mut next = || {
@@ -257,7 +257,7 @@ fn at_random() -> BTreeSet<u16> {
     (0..AT_RANDOM).map(|_| next()).collect()
 }
 
-/// Listeners that nobody declared; they end when dropped.
+/// Test listeners, which are killed on drop.
 pub(crate) struct Planted(pub(crate) Vec<std::process::Child>);
 
 impl Drop for Planted {

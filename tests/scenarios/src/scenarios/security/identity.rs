@@ -1,4 +1,4 @@
-//! Tokens and certificates that are expired, reused, forged or of the wrong role: refused, and said in the audit log.
+//! Expired, reused and forged tokens, and credentials of the wrong role, are rejected.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub fn identity(platform: &Platform) -> Result<Value> {
     join(platform, &host, &good).context("a good token")?;
     must_refuse("reused", &good, "used already")?;
     must_refuse("forged secret", &forged(&good)?, "not known")?;
-    // One that is good but for the CA: nothing else could refuse it.
+    // The token is valid except for its CA, so that nothing else can cause the rejection.
     let elsewhere = other_ca(&token(platform, "host", "15m")?)?;
     must_refuse("another platform's CA", &elsewhere, "belongs to another platform than the server")?;
     must_refuse("malformed", "mt1.h.x", "not a join token")?;
@@ -37,7 +37,7 @@ pub fn identity(platform: &Platform) -> Result<Value> {
         ensure!(audit.contains("used already") && audit.contains("expired"), "the audit log says {audit}");
         Ok(audit)
     })?;
-    // An agent's certificate may not speak as an operator: the CLI with a host's identity.
+    // An agent's certificate must not work as an operator's.
     let wrong_role = wrong_role(platform, &host)?;
     Ok(json!({ "refused": refused, "audit_lines": audit.lines().count(), "wrong_role": wrong_role }))
 }
@@ -47,11 +47,11 @@ pub(crate) fn token(platform: &Platform, role: &str, life: &str) -> Result<Strin
     Ok(answer["token"].as_str().context("no token")?.to_owned())
 }
 
-/// Joins under a state directory of its own, which is thrown away; the name that it joined as.
+/// Joins with a temporary state directory, and returns the host name that it used.
 pub(crate) fn join(platform: &Platform, host: &Host, token: &str) -> Result<String> {
     let dir = format!("/var/lib/muster/try-{}", crate::clock::now_ms());
     let coordinator = format!("{}:{}", host.address(), platform.settings.port);
-    // A name per try: the first one stays a host that never connects, and a second one must not clash with it.
+    // Each try needs a new name, because a successful one leaves a registered host.
     let name = format!("try-{}", crate::clock::now_ms());
     let words = [
         "muster-agent",
@@ -88,7 +88,7 @@ fn other_ca(token: &str) -> Result<String> {
     Ok([parts[0], parts[1], &"7".repeat(parts[2].len()), parts[3]].join("."))
 }
 
-/// The agent's own key and certificate, put into an operator's context.
+/// Checks that an operator's context with an agent's key and certificate is rejected, and returns the error.
 fn wrong_role(platform: &Platform, host: &Host) -> Result<String> {
     let identity = "/var/lib/muster/agent";
     let find = |what: &str| {

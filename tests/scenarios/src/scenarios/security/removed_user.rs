@@ -1,4 +1,4 @@
-//! A user leaves the file: its sessions end and it gets in no more, what it owns stays, and it is let in again when it returns.
+//! A user that is removed from the spec loses its sessions and its login, but keeps its data until it is added again.
 
 use std::time::{Duration, Instant};
 
@@ -34,11 +34,11 @@ pub const MARIADB: Scenario = Scenario {
 
 const USER: &str = "guest";
 const CUT_OFF: Duration = Duration::from_secs(30);
-/// Without an answer for so long it is cut off.
+/// The time without an acknowledgement after which the user counts as locked out.
 const SILENT_MS: u64 = 3_000;
 const DOCKER: Duration = Duration::from_secs(30);
 
-/// The file with these users, each with a database of its own.
+/// The spec with these users, each with its own database.
 fn with_users(usual: &str, kind: &str, users: &[&str]) -> String {
     let users: Vec<String> = users.iter().map(|user| format!("{{ name: {user} }}")).collect();
     let databases = format!("[{{ name: app, owner: app }}, {{ name: {USER}, owner: {USER} }}]");

@@ -1,4 +1,4 @@
-//! New passwords under load, for each engine: who is cut off, which login is good afterwards.
+//! Password rotation under writes, for each engine.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -12,12 +12,12 @@ use crate::platform::Platform;
 use crate::writer::{Writer, connections_of, judge_losses};
 
 const WHOLE: Duration = Duration::from_secs(180);
-/// How long a login that must be refused is watched.
+/// How long a client that must be rejected keeps trying.
 const WATCH: Duration = Duration::from_secs(4);
-/// Longest gap of a client that was connected before: nobody cuts it off, but members read files and run programs meanwhile.
+/// The longest write gap of an already connected client. Its session stays, but the members are busy reloading.
 const GAP_MAX_MS: u64 = 3_000;
 
-/// PostgreSQL: every password of the service; the client that is connected goes on, the leader of the coordinators dies in it.
+/// Rotates PostgreSQL's passwords, and kills the leading coordinator meanwhile.
 pub fn postgres(platform: &Platform) -> Result<Value> {
     let killed = platform.leading_coordinator()?;
     let shown = open_sessions(platform, "postgres", platform.settings.service.as_str(), Some(&killed))?;
@@ -25,18 +25,16 @@ pub fn postgres(platform: &Platform) -> Result<Value> {
     Ok(shown)
 }
 
-/// MariaDB.
 pub fn mariadb(platform: &Platform) -> Result<Value> {
     open_sessions(platform, "mariadb", platform.settings.mariadb.as_str(), None)
 }
 
-/// Redis.
 pub fn redis(platform: &Platform) -> Result<Value> {
     open_sessions(platform, "redis", platform.settings.cache_service.as_str(), None)
 }
 
-/// S3: each request is signed, so a client goes on with the new key or not at all; then the login of the deployment, by
-/// one announced interruption.
+/// S3 signs each request, so an old key stops working at once. Rotating the root credentials causes an announced
+/// interruption.
 pub fn s3(platform: &Platform) -> Result<Value> {
     let service = platform.settings.s3.as_str();
     let before = ready(platform, service)?;
@@ -71,7 +69,7 @@ fn ready(platform: &Platform, service: &str) -> Result<Vec<MemberView>> {
     Ok(platform.wait_healthy(service, WHOLE)?.members)
 }
 
-/// A client with an open session, over the change of every password that interrupts nothing.
+/// Rotates the passwords while a client keeps its session. The coordinator on `dies` is killed meanwhile.
 pub fn open_sessions(platform: &Platform, engine: &str, service: &str, dies: Option<&Host>) -> Result<Value> {
     let before = ready(platform, service)?;
     let old = connections_of(platform, service, "write")?;
@@ -105,7 +103,7 @@ pub fn open_sessions(platform: &Platform, engine: &str, service: &str, dies: Opt
                "max_gap_ms": longest, "connections": summary["connections"] }))
 }
 
-/// Changes all that interrupts nothing; versions must grow.
+/// Rotates all secrets that need no interruption, and checks that exactly their versions increase.
 fn rotated(platform: &Platform, service: &str) -> Result<()> {
     let list = || -> Result<Vec<SecretView>> { platform.cli.json(&["secret", "ls", service]) };
     let before = list()?;
@@ -117,7 +115,7 @@ fn rotated(platform: &Platform, service: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits for the end of the newest change of passwords, whoever leads.
+/// Waits until the service's rotation is done, across leader changes.
 fn ended(platform: &Platform, service: &str) -> Result<()> {
     crate::clock::wait("the end of the change", Duration::from_secs(60), || {
         let all: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
@@ -129,7 +127,7 @@ fn ended(platform: &Platform, service: &str) -> Result<()> {
     })
 }
 
-/// A client with the old password gets nowhere.
+/// Checks that none of a writer's writes is acknowledged.
 pub fn refused(writer: Writer) -> Result<()> {
     sleep(WATCH);
     let acknowledged = writer.acknowledged()?.len();
@@ -138,7 +136,7 @@ pub fn refused(writer: Writer) -> Result<()> {
     Ok(())
 }
 
-/// No member was started again.
+/// Checks that no member has restarted.
 pub fn untouched(before: &[MemberView], after: &[MemberView]) -> Result<()> {
     let since =
         |all: &[MemberView]| all.iter().map(|m| (m.slot.clone(), m.running_since)).collect::<Vec<_>>();

@@ -1,7 +1,7 @@
-//! Every secret of the platform, looked for everywhere that a person, a backup or another container could read.
+//! Searches for the platform's secrets wherever a person, a backup or another container could read them.
 //!
-//! The secrets are taken from the agents' sealed files and from the key files; then one of each kind is put on purpose
-//! into each kind of place, so that a search that finds nothing is known to be able to find.
+//! The secrets come from the emulated agents' sealed files and key files. A canary in each kind of location proves that the
+//! search would find a leak there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -36,7 +36,7 @@ pub const CANARY: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-/// Fewer would prove little.
+/// With fewer secrets the search would prove little.
 const SECRETS_MIN: usize = 20;
 const INSPECT: &str = "docker inspect";
 const PROCESSES: &str = "arguments and environment";
@@ -47,10 +47,10 @@ const LAYER: &str = "containers' own layers";
 const MEMORY_FILES: &str = "memory file systems";
 const ANSWERS: &str = "answers of the CLI";
 const PLANT: &str = "canary-plant";
-/// How long processes come and go before our eyes: agents start programs inside members every few seconds.
+/// How long processes are sampled. Agents run short commands in members every few seconds.
 const WATCH: Duration = Duration::from_secs(15);
 
-/// Where a secret has to be, and why. `host:` and the name of the host come before a path.
+/// The paths that must hold secrets, each with the reason. A hit's location is matched by substring.
 const ALLOWED: &[(&str, &str)] = &[
     ("/run/muster/", "rendered files on a memory file system, from which members read their passwords"),
     ("/muster/agent/seal.key", "the key of the host's sealed secrets, for root only"),
@@ -61,7 +61,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("/muster/coordinator/admin.context.json", "the first operator's login, for root only"),
 ];
 
-/// Keys on a host's disk: one file each.
+/// The key files on a host's disk.
 const KEYS: &[&str] = &[
     "agent/seal.key",
     "agent/wg.key",
@@ -70,7 +70,7 @@ const KEYS: &[&str] = &[
     "coordinator/node.key",
 ];
 
-/// A secret in a place.
+/// An occurrence of a secret.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Hit {
     kind: &'static str,
@@ -79,7 +79,7 @@ struct Hit {
     form: &'static str,
 }
 
-/// What was looked at, and what was found there.
+/// The locations and bytes searched by kind, and the hits.
 struct Search {
     needles: Needles,
     seen: BTreeMap<&'static str, (u64, u64)>,
@@ -112,7 +112,7 @@ impl Search {
         }
     }
 
-    /// Every plain file below, links not followed.
+    /// Searches all regular files below `root`, without following links.
     fn tree(&mut self, kind: &'static str, place: &str, root: &Path) -> Result<()> {
         let Ok(entries) = fs::read_dir(root) else { return Ok(()) };
         for entry in entries.flatten() {
@@ -128,7 +128,7 @@ impl Search {
     }
 }
 
-/// Gone meanwhile; or nothing to read, as the files that stand for network namespaces.
+/// Whether a file has disappeared, or is unreadable by nature, like that of a network namespace.
 fn passed_over(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidInput)
 }
@@ -137,7 +137,7 @@ fn canary_secrets(platform: &Platform) -> Result<Value> {
     let begin = Instant::now();
     let status = wait_whole(platform)?;
     for host in platform.hosts()? {
-        // What clients of other scenarios left behind: their connection strings are theirs, not the platform's.
+        // Remove the files of earlier scenarios' writers, which contain connection strings.
         exec(&host, &["sh", "-c", "rm -f /var/lib/*-[0-9]*.json /var/lib/*.ledger"])?;
     }
     let mut secrets = collected(platform, &status)?;
@@ -156,7 +156,7 @@ fn canary_secrets(platform: &Platform) -> Result<Value> {
     judge(search, names.len(), begin)
 }
 
-/// Splits what was found into what has to be there and what has not.
+/// Checks that every hit is in an allowed location, and returns the samples.
 fn judge(search: Search, secrets: usize, begin: Instant) -> Result<Value> {
     let mut allowed: BTreeMap<&str, u64> = BTreeMap::new();
     let mut wrong = Vec::new();
@@ -181,7 +181,7 @@ fn judge(search: Search, secrets: usize, begin: Instant) -> Result<Value> {
     }))
 }
 
-/// What the agents hold, unsealed with their own keys, and the keys themselves.
+/// The agents' unsealed secrets, and the hosts' keys.
 pub(super) fn of_hosts(platform: &Platform) -> Result<Vec<(String, Vec<u8>)>> {
     let mut all = BTreeSet::new();
     for host in platform.hosts()? {
@@ -203,7 +203,7 @@ pub(super) fn of_hosts(platform: &Platform) -> Result<Vec<(String, Vec<u8>)>> {
     Ok(all.into_iter().collect())
 }
 
-/// Passwords that `muster conn` shows to an admin, by the names that `secret ls` has for them.
+/// The passwords that `muster conn` shows, under their names in `secret ls`.
 fn shown_to_operators(platform: &Platform, status: &PlatformView) -> Result<BTreeMap<String, Vec<u8>>> {
     let mut shown = BTreeMap::new();
     for service in status.services.iter().filter(|service| service.owner.is_none()) {
@@ -221,8 +221,7 @@ fn shown_to_operators(platform: &Platform, status: &PlatformView) -> Result<BTre
     Ok(shown)
 }
 
-/// All that is looked for. What `conn` shows must be what the agents hold, and no name that `secret ls` lists may be
-/// missing: else something else would be looked for than what is used.
+/// All secrets to search for. They are checked against `conn` and `secret ls`, so that the set is current and complete.
 fn collected(platform: &Platform, status: &PlatformView) -> Result<Vec<(String, Vec<u8>)>> {
     let mut secrets = of_hosts(platform)?;
     let mut held = 0;
@@ -281,7 +280,7 @@ fn containers(host: &Host, search: &mut Search) -> Result<()> {
     Ok(())
 }
 
-/// Programs under `/usr/local` and image layers are left out: nothing is written there.
+/// Searches a host's files, except binaries and image layers, to which nothing is written.
 fn disks(host: &Host, search: &mut Search) -> Result<()> {
     let name = host.name();
     for folder in ["muster", "docker/containers"] {
@@ -297,14 +296,14 @@ fn disks(host: &Host, search: &mut Search) -> Result<()> {
     )?;
     search.tree(OUR_LOGS, &format!("{name}:/log"), &host.dir().join("log"))?;
     let root = host_root(host)?;
-    // The rest of an emulated host's tree is the machine's own.
+    // The rest of an emulated host's file system belongs to the test machine.
     for folder in ["run", "dev/shm"] {
         search.tree(MEMORY_FILES, &format!("{name}:/{folder}"), &root.join(folder))?;
     }
     on_memory(host)
 }
 
-/// What the agent keeps for a rebuild, which is packed on its disk.
+/// The agent's recovery copy of the state, decompressed.
 fn keepsake(host: &Host) -> Result<String> {
     let file = fs::read(host.var_lib().join("muster/agent/keepsake.json")).context("the agent's keepsake")?;
     let kept: Value = serde_json::from_slice(&file).context("the agent's keepsake")?;
@@ -320,7 +319,7 @@ fn host_root(host: &Host) -> Result<PathBuf> {
     Ok(PathBuf::from(format!("/proc/{pid}/root")))
 }
 
-/// The one allowed place with passwords must not be on a disk.
+/// Checks that the rendered files, which contain passwords, are on tmpfs.
 fn on_memory(host: &Host) -> Result<()> {
     let out = host.exec(&["stat", "-f", "-c", "%T", "/run/muster"])?;
     ensure!(out.stdout.trim() == "tmpfs", "/run/muster of {} is on {}", host.name(), out.stdout.trim());
@@ -342,7 +341,7 @@ fn processes(host: &Host, search: &mut Search) -> Result<()> {
     Ok(())
 }
 
-/// Everything that the CLI shows to an admin but connection strings; the state as a file, too.
+/// Searches a snapshot, and the output of the CLI's read commands other than `conn`.
 fn answers(platform: &Platform, status: &PlatformView, search: &mut Search) -> Result<()> {
     let mut commands: Vec<Vec<String>> = [
         "status",
@@ -380,7 +379,7 @@ fn answers(platform: &Platform, status: &PlatformView, search: &mut Search) -> R
         for format in ["json", "table"] {
             let all: Vec<&str> = ["-o", format].into_iter().chain(words.iter().map(String::as_str)).collect();
             let out = platform.cli.output(&all)?;
-            // 1 = nothing to show, as `metrics` without exporters; what it says is searched all the same.
+            // Exit code 1 can mean an empty result, as for `metrics` without exporters.
             ensure!(matches!(out.status.code(), Some(0..=2)), "muster {all:?}: {out:?}");
             search.look(
                 ANSWERS,
@@ -396,7 +395,7 @@ fn answers(platform: &Platform, status: &PlatformView, search: &mut Search) -> R
     looked
 }
 
-/// Kind of place, and part of the name of the place in which the canary of that kind must be found.
+/// Each canary, with the kind and part of the name of a location in which it must be found.
 const PLANTS: &[(&str, &str, &str)] = &[
     ("environment", INSPECT, PLANT),
     ("environment", PROCESSES, "environ of sh"),
@@ -411,7 +410,7 @@ const PLANTS: &[(&str, &str, &str)] = &[
     ("audit", DISK, "/muster/coordinator/log/"),
 ];
 
-/// Canaries that were put somewhere on purpose, each in another form.
+/// The canaries, which are placed in several encodings.
 struct Planted {
     host: Host,
     canaries: BTreeMap<&'static str, Vec<u8>>,
@@ -464,7 +463,7 @@ impl Planted {
         Ok(writeln!(file, "x{text}")?)
     }
 
-    /// Where what was put was not found.
+    /// The kinds of location whose canary was not found.
     fn unseen(&self, hits: &BTreeSet<Hit>) -> Vec<&'static str> {
         let seen = |of: &str, kind: &str, place: &str| {
             let name = format!("canary in {of}");

@@ -1,4 +1,4 @@
-//! TLS of client connections: who is believed, what a new certificate does to those connected, what a must refuses.
+//! TLS for clients of PostgreSQL and MariaDB: verification, certificate rotation and `tls: required`.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -18,24 +18,23 @@ use crate::writer::{CA, Writer, connections_of, judge_losses};
 
 const SOON: Duration = Duration::from_secs(30);
 const WHOLE: Duration = Duration::from_secs(180);
-/// Longest gap of a client that was connected before.
+/// The longest write gap of an already connected client.
 const GAP_MAX_MS: u64 = 500;
 
-/// What the engines differ in.
+/// The engine-specific parameters.
 struct Case<'a> {
-    /// As the writer and `openssl` call it.
+    /// The engine's name for the writer, and for `openssl -starttls`.
     engine: &'a str,
     starttls: &'a str,
     service: &'a str,
-    /// Where TLS begins in a connection string; what stands before is the string without.
+    /// The TLS options at the end of a connection string.
     tls: String,
     /// The spec that is applied.
     spec: String,
-    /// Over what the server speaks with a client that checks it.
+    /// Returns the TLS version that a verifying client negotiates.
     spoken: fn(&Platform, &str) -> Result<String>,
 }
 
-/// PostgreSQL.
 pub fn postgres(platform: &Platform) -> Result<Value> {
     shown(
         platform,
@@ -50,7 +49,6 @@ pub fn postgres(platform: &Platform) -> Result<Value> {
     )
 }
 
-/// MariaDB.
 pub fn mariadb(platform: &Platform) -> Result<Value> {
     shown(
         platform,
@@ -100,7 +98,7 @@ fn shown(platform: &Platform, case: &Case<'_>) -> Result<Value> {
                "connections": summary["connections"] }))
 }
 
-/// The certificate is good for the address that clients use, and for no other; the platform's CA alone makes it so.
+/// Checks that the certificate verifies for this address and with the platform's CA, but not with others.
 pub fn strangers(host: &Host, protocol: &str, door: &str) -> Result<()> {
     let address = door.split(':').next().context("no address")?;
     let hello = hello(protocol);
@@ -117,12 +115,12 @@ pub fn strangers(host: &Host, protocol: &str, door: &str) -> Result<()> {
     Ok(())
 }
 
-/// How a client of this protocol begins to speak TLS; without a name: at once.
+/// The `-starttls` option for a protocol. An empty name means implicit TLS.
 fn hello(protocol: &str) -> String {
     if protocol.is_empty() { String::new() } else { format!("-starttls {protocol}") }
 }
 
-/// Number of the certificate that is shown.
+/// The serial number of the certificate at an endpoint.
 pub fn serial(host: &Host, protocol: &str, door: &str) -> Result<String> {
     let hello = hello(protocol);
     let command = format!(
@@ -131,7 +129,7 @@ pub fn serial(host: &Host, protocol: &str, door: &str) -> Result<String> {
     Ok(exec(host, &["sh", "-c", &command])?.trim().to_owned())
 }
 
-/// As the server sees it.
+/// The writers' TLS version in `pg_stat_ssl`.
 fn protocol_of_writers(platform: &Platform) -> Result<String> {
     let (member, host) = platform.leader(platform.settings.service.as_str())?;
     let query = "select distinct version from pg_stat_ssl join pg_stat_activity using (pid) \
@@ -142,7 +140,7 @@ fn protocol_of_writers(platform: &Platform) -> Result<String> {
     Ok(host.docker(&words, SOON)?.trim().to_owned())
 }
 
-/// As a client in a member's container sees it, which checks the certificate by the tools of MariaDB.
+/// The TLS version of MariaDB's own client, which verifies the certificate from a member's container.
 fn protocol_of_a_client(platform: &Platform, url: &str) -> Result<String> {
     let (member, host) = platform.leader(platform.settings.mariadb.as_str())?;
     let inside = container(&host, &member)?;
@@ -159,7 +157,7 @@ fn protocol_of_a_client(platform: &Platform, url: &str) -> Result<String> {
     Ok(said.split_whitespace().last().unwrap_or_default().to_owned())
 }
 
-/// `tls: required` and back: plain logins are refused meanwhile, nobody who is connected notices.
+/// Sets `tls: required`, checks that only TLS logins work, and reverts it.
 fn only_over_tls(platform: &Platform, case: &Case<'_>, host: &Host, urls: &[String]) -> Result<()> {
     let (usual, service) = (&case.spec, case.service);
     let strict = usual.replacen("    mode: ha\n", "    mode: ha\n    tls: required\n", 1);

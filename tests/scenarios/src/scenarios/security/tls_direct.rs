@@ -1,5 +1,4 @@
-//! TLS of services whose clients speak it from the first byte: who is believed, what a new certificate does to those
-//! connected, what a must refuses.
+//! Implicit TLS for clients of Redis, Valkey and S3: verification, certificate rotation and `tls: required`.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -20,14 +19,14 @@ use crate::writer::{CA, Writer, connections_of, judge_losses};
 
 const SOON: Duration = Duration::from_secs(30);
 const WHOLE: Duration = Duration::from_secs(180);
-/// Longest gap of a client that was connected before.
+/// The longest write gap of an already connected client.
 const GAP_MAX_MS: u64 = 500;
-/// An application beside the Valkey cluster.
+/// An app in the Valkey cluster's network.
 const CLIENT: &str = "cacheclient";
-/// How long somebody who must be refused tries.
+/// How long a plaintext client keeps trying.
 const WATCH: Duration = Duration::from_secs(4);
 
-/// A cluster whose redirects know both ports: on a platform of its own.
+/// Uses Valkey, whose cluster redirects support both the plaintext and the TLS port.
 pub const CLUSTER: &[Scenario] = &[Scenario {
     name: "redis-tls-cluster",
     what: "a Valkey cluster's certificate is verified and rotated, and `tls: required` is enforced, without interrupting a connected client",
@@ -38,25 +37,24 @@ pub const CLUSTER: &[Scenario] = &[Scenario {
     ..Scenario::DEFAULT
 }];
 
-/// A service, and how its clients are told apart.
+/// The service-specific parameters.
 struct Case {
     engine: &'static str,
     service: String,
-    /// The spec in everyday use.
+    /// The spec without `tls: required`.
     usual: String,
-    /// A line of it after which the setting is put.
+    /// The line after which that setting is inserted.
     after: &'static str,
-    /// What a connection string over TLS must have.
+    /// Text that a TLS connection string must contain.
     mark: String,
-    /// How to come without TLS.
     plain: Plain,
 }
 
-/// Somebody who does not speak TLS.
+/// A client without TLS.
 enum Plain {
-    /// A writer on a host, by this connection string: what it writes to is a proxy.
+    /// A writer on a host, which connects to a proxy with the converted connection string.
     Writer(fn(&str) -> String),
-    /// A client in the network, at this port of the members: programs of hosts always reach them.
+    /// An app that connects to the members' port. A process on a host would bypass the firewall.
     Client { name: &'static str, port: u16 },
 }
 
@@ -82,7 +80,7 @@ fn plain_redis(url: &str) -> String {
         .replace(&format!("?ssl_ca_certs={CA}"), "")
 }
 
-/// S3 behind proxies, where TLS ends.
+/// S3, whose proxies terminate TLS.
 pub fn s3(platform: &Platform) -> Result<Value> {
     shown(
         platform,
@@ -141,7 +139,7 @@ services:
     )
 }
 
-/// A platform with the Valkey cluster, healthy; one with other services is taken down first.
+/// Creates the Valkey cluster, and waits until it is healthy. A platform with other services is destroyed first.
 ///
 /// # Errors
 /// It does not come up.
@@ -190,7 +188,7 @@ fn shown(platform: &Platform, case: &Case) -> Result<Value> {
                "max_gap_ms": longest }))
 }
 
-/// `tls: required` and back: who comes without is refused meanwhile, nobody who is connected notices.
+/// Sets `tls: required`, checks that only TLS clients work, and reverts it.
 fn only_over_tls(platform: &Platform, host: &Host, case: &Case, urls: &[String]) -> Result<()> {
     let strict = case.usual.replacen(case.after, &format!("{}    tls: required\n", case.after), 1);
     ensure!(strict != case.usual, "the spec has changed");
@@ -207,7 +205,7 @@ fn only_over_tls(platform: &Platform, host: &Host, case: &Case, urls: &[String])
     Ok(())
 }
 
-/// Whether somebody gets in without TLS.
+/// Whether a client without TLS gets through.
 fn plain_works(platform: &Platform, host: &Host, case: &Case, urls: &[String]) -> Result<bool> {
     match case.plain {
         Plain::Writer(without) => {
