@@ -85,7 +85,7 @@ fn reboot_every(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
     let client = hosts.first().context("no host")?;
     // Exclude the writers of earlier scenarios.
-    exec(client, &["sh", "-c", "rm -f /var/lib/muster/all-*"])?;
+    exec(client, &["sh", "-c", "rm -f /var/lib/all-*"])?;
     let all = writers(platform, client)?;
     let services = all.len();
     sleep(WRITTEN);
@@ -104,7 +104,7 @@ fn reboot_every(platform: &Platform) -> Result<Value> {
 
 /// Verifies this host's stopped writers again, and returns the number of acknowledged items of each.
 fn compare_again(host: &Host) -> Result<Vec<u64>> {
-    let configs = exec(host, &["sh", "-ec", "ls /var/lib/muster/all-*.json"])?;
+    let configs = exec(host, &["sh", "-ec", "ls /var/lib/all-*.json"])?;
     let mut found = Vec::new();
     for config in configs.lines() {
         let summary = verified(host, config).with_context(|| config.to_owned())?;
