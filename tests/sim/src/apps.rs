@@ -66,7 +66,7 @@ impl Run {
         self.world.enter(CommandKind::RaiseFormat { to: STATE_FORMAT });
         self.repair()?;
 
-        self.bad_weather();
+        self.degrade_network();
         // An overtaken report would say that a ready member has not started, which a session cannot do.
         self.world.orders_reports = true;
         self.checks.least_backends = Some(self.replicas as usize);
@@ -80,7 +80,7 @@ impl Run {
         self.checks.least_backends = None;
         self.world.orders_reports = false;
 
-        self.bad_weather();
+        self.degrade_network();
         self.during(FAULTS, |run| {
             if run.world.rng.chance(150) {
                 fault(&mut run.world, false, 0);
@@ -132,7 +132,7 @@ impl Run {
         format!("demo/web:{quality}-{}", self.version)
     }
 
-    fn bad_weather(&mut self) {
+    fn degrade_network(&mut self) {
         let rng = &mut self.world.rng;
         self.world.message_faults =
             MessageFaults { lost: rng.below(200), duplicated: rng.below(200), delay: rng.between(50, 1_000) };

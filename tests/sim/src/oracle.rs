@@ -44,7 +44,7 @@ impl Oracle {
         let mut violations = Violations::default();
         match &command.what {
             CommandKind::Service { service, acts, .. } => {
-                self.check_stops(state, service, acts, now, &mut violations)
+                self.check_stops(state, service, acts, now, &mut violations);
             }
             CommandKind::Advance(advance) => {
                 for (service, acts) in &advance.acts {

@@ -13,7 +13,7 @@ use muster_model::spec::BACKUP_SERVICE;
 use serde_json::json;
 
 use super::containers::{Containers, DAMAGED, MASKED, restored};
-use super::disturb::{bad_weather, confirm, fault};
+use super::disturb::{confirm, degrade_network, fault};
 use super::{APP, QUIET, REPAIR, apply, with_repository};
 use crate::oracle::unfinished;
 use crate::scenario::{Failure, RunStats, outcome};
@@ -96,7 +96,7 @@ impl Run {
     }
 
     fn disturb(&mut self) -> Result<(), String> {
-        bad_weather(&mut self.world);
+        degrade_network(&mut self.world);
         let end = self.world.now + self.world.rng.between(FAULTS / 3, FAULTS);
         while self.world.now < end {
             self.tick()?;
@@ -147,7 +147,7 @@ impl Run {
                 None => {}
             }
         }
-        Err(format!("after {REPAIR} ms of fair weather: {missing}"))
+        Err(format!("after {REPAIR} ms without faults: {missing}"))
     }
 
     fn has_succeeded(&self, id: OperationId) -> bool {

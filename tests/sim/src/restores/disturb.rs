@@ -10,7 +10,7 @@ use crate::world::{MessageFaults, World, name};
 /// How long an operator keeps a host off after confirming that it is: longer than any message travels.
 const KEPT_OFF: u64 = 60_000;
 
-pub fn bad_weather(world: &mut World) {
+pub fn degrade_network(world: &mut World) {
     let rng = &mut world.rng;
     world.message_faults =
         MessageFaults { lost: rng.below(200), duplicated: rng.below(200), delay: rng.between(50, 1_000) };

@@ -25,7 +25,7 @@ use muster_model::spec::{
 use serde_json::{Value, json};
 
 use self::containers::{Containers, DAMAGED, restored};
-use self::disturb::{bad_weather, confirm, fault};
+use self::disturb::{confirm, degrade_network, fault};
 use crate::oracle::unfinished;
 use crate::scenario::{Failure, RunStats, outcome};
 use crate::world::{RELIABLE, World, name};
@@ -107,7 +107,7 @@ impl Run {
             return Err("a restore and a recall without faults did not both succeed".to_owned());
         }
 
-        bad_weather(&mut self.world);
+        degrade_network(&mut self.world);
         let end = self.world.now + FAULTS;
         while self.world.now < end {
             self.tick()?;
@@ -255,7 +255,7 @@ impl Run {
                 None => {}
             }
         }
-        Err(format!("after {REPAIR} ms of fair weather: {missing}"))
+        Err(format!("after {REPAIR} ms without faults: {missing}"))
     }
 
     fn untidy(&self) -> Option<String> {
