@@ -31,7 +31,7 @@ use crate::writer::judge_losses;
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "upgrade",
-        what: "a platform of 0.1.0 is upgraded manually, host by host, under writes to every engine, and no container restarts",
+        what: "a platform of the previous release is upgraded manually, host by host, under writes to every engine, and no container restarts",
         tier: Tier::Commit,
         images: IMAGES,
         runs: 3,

@@ -57,7 +57,7 @@ struct Sample {
     database: Writes,
     app_moved: bool,
     primary_moved: bool,
-    /// Whether the kept data has all lost lines; absent if the status reports no writes as left behind.
+    /// Whether the kept data has all lost lines. `None` if the status reports no writes as left behind.
     is_kept: Option<bool>,
     repairs: Vec<String>,
 }

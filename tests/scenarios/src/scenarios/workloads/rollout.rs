@@ -26,7 +26,7 @@ const SOON: Duration = Duration::from_secs(90);
 
 const DB: &str = "db: { kind: postgres, members: 2, tls: none";
 const SQL: &str = "sql: { kind: mariadb, mode: single, tls: none, network: dbnet";
-/// Not one of Muster's own tags, so that only the server can judge commands.
+/// Not one of Muster's own tags, so that only the server can validate commands.
 const CACHE: &str =
     "cache: { kind: redis, image: 'muster/redis:8.0-next', mode: single, tls: none, network: dbnet";
 const APP: &str = "kind: app, image: 'muster/busybox:1.35', stop: { timeout: 1s }, update: { deadline: 15s }";

@@ -111,7 +111,7 @@ fn run(platform: &Platform, tool: &Tool) -> Result<Value> {
     let (changes, load) = scope(|threads| {
         let load = threads.spawn(|| tool::keep_running(tool, &client, size, &control));
         let changes = change(platform, tool, size);
-        // The load goes on for a moment after the last change, however late that is.
+        // The load continues briefly after the last change, however late that is.
         control.until.fetch_max(now_ms() + RECOVERY_MS, Ordering::Relaxed);
         (if changes.is_ok() { &control.changed } else { &control.aborted }).store(true, Ordering::Relaxed);
         (changes, load.join().expect("the load does not panic"))
