@@ -333,8 +333,10 @@ impl World {
                 ProcedureStep::Record { key, value } => drop(self.records.insert(key, value)),
                 ProcedureStep::NeedsOperator { reason, .. } if !self.gone.is_empty() => {
                     self.agreed.push(reason.clone());
-                    answers
-                        .push((OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: reason.identity() }));
+                    answers.push((
+                        OPERATOR_CONFIRMATION.to_owned(),
+                        TaskOutcome::Done { answer: reason.identity() },
+                    ));
                 }
                 ProcedureStep::Wait(_) => tokio::time::sleep(Duration::from_millis(100)).await,
                 other => panic!("{what}: {other:?}"),

@@ -361,8 +361,9 @@ mod tests {
     fn serials_differ() {
         let ca = Ca::create(&name("shop"), NOW).unwrap();
         let csr = NodeKey::generate().unwrap().csr(&name("x")).unwrap();
-        let mut serials: Vec<_> =
-            (0..8).map(|_| ca.issue(&csr, &agent(), LEAF_LIFETIME, NOW).unwrap().certificate.serial).collect();
+        let mut serials: Vec<_> = (0..8)
+            .map(|_| ca.issue(&csr, &agent(), LEAF_LIFETIME, NOW).unwrap().certificate.serial)
+            .collect();
         serials.sort();
         serials.dedup();
         assert_eq!(serials.len(), 8);
@@ -384,7 +385,8 @@ mod tests {
     #[test]
     fn a_request_not_signed_by_its_key_is_refused() {
         let ca = Ca::create(&name("shop"), NOW).unwrap();
-        let refused = |csr: &str| matches!(ca.issue(csr, &agent(), LEAF_LIFETIME, NOW), Err(CaError::Request(_)));
+        let refused =
+            |csr: &str| matches!(ca.issue(csr, &agent(), LEAF_LIFETIME, NOW), Err(CaError::Request(_)));
         let csr = NodeKey::generate().unwrap().csr(&name("x")).unwrap();
         assert!(!refused(&csr));
         // One letter of the signature, which is at the end.

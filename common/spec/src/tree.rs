@@ -3,7 +3,7 @@
 use muster_model::view::Diagnostic;
 use serde_json::{Map, Value};
 
-use crate::limits::{KEY_LEN_MAX, DIAGNOSTICS_MAX};
+use crate::limits::{DIAGNOSTICS_MAX, KEY_LEN_MAX};
 use crate::places::{Places, shorten};
 use crate::variables;
 

@@ -190,8 +190,10 @@ async fn self_signed_and_signed_by_a_leaf_are_refused() {
 
     // An agent's certificate, sent as an intermediate, signs an admin certificate.
     let agent_key = NodeKey::generate().unwrap();
-    let agent =
-        world.ca.issue(&agent_key.csr(&name("x1")).unwrap(), &identity(Role::Agent), LEAF_LIFETIME, NOW).unwrap();
+    let agent = world
+        .ca
+        .issue(&agent_key.csr(&name("x1")).unwrap(), &identity(Role::Agent), LEAF_LIFETIME, NOW)
+        .unwrap();
     let false_ca = Ca::from_pem(&agent.pem, &agent_key.pem()).unwrap();
     let error = world.meet(&world.client(Some(credentials(&false_ca, Role::Admin)))).await.0.unwrap_err();
     assert!(error.contains("EndEntityUsedAsCa"), "{error}");
@@ -327,7 +329,8 @@ fn only_a_certificate_of_the_ca_that_signs_follows_a_rotation() {
     let bundle = [next.pem(), before.pem()].concat();
     assert_eq!(vouched(&before, &next, Role::Agent).ca(), muster_model::ca::mark(&bundle));
     let key = NodeKey::generate().unwrap();
-    let old = before.issue(&key.csr(&name("x1")).unwrap(), &identity(Role::Agent), LEAF_LIFETIME, NOW).unwrap();
+    let old =
+        before.issue(&key.csr(&name("x1")).unwrap(), &identity(Role::Agent), LEAF_LIFETIME, NOW).unwrap();
     assert_eq!(Credentials::new(&key, &old.pem, &bundle).unwrap().ca(), "");
 }
 

@@ -410,7 +410,10 @@ pub fn steer(
             let mut answers = operation.procedure.take().map(|progress| progress.answers).unwrap_or_default();
             answers.retain(|(label, _)| label == OPERATOR_CONFIRMATION);
             answers.drain(..answers.len().saturating_sub(CONFIRMATIONS_MAX - 1));
-            answers.push((OPERATOR_CONFIRMATION.to_owned(), TaskOutcome::Done { answer: asked.reason.identity() }));
+            answers.push((
+                OPERATOR_CONFIRMATION.to_owned(),
+                TaskOutcome::Done { answer: asked.reason.identity() },
+            ));
             let procedure = matches!(operation.step, Step::Procedure { .. });
             operation.procedure = procedure.then(|| Box::new(ProcedureProgress { asked: None, answers }));
             if matches!(operation.step, Step::Settle { .. } | Step::Switching { .. }) {

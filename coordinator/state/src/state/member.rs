@@ -277,7 +277,8 @@ impl Member {
     /// For a host in maintenance: whether its agent has the plan for that, and confirms that the member is stopped.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
-        self.is_observed_under_current_plan() && self.observed.as_ref().is_some_and(|seen| seen.stopped && !seen.running)
+        self.is_observed_under_current_plan()
+            && self.observed.as_ref().is_some_and(|seen| seen.stopped && !seen.running)
     }
 
     /// Whether it should run, but its agent reports that it cannot create the container.
@@ -300,7 +301,9 @@ impl Member {
     #[must_use]
     pub fn is_kept(&self) -> bool {
         let serves = |seen: &Observed| seen.running && seen.ready && !seen.successor.is_empty();
-        self.seen().is_none() && self.is_observed_under_current_plan() && self.observed.as_ref().is_some_and(serves)
+        self.seen().is_none()
+            && self.is_observed_under_current_plan()
+            && self.observed.as_ref().is_some_and(serves)
     }
 
     /// The name of the guard that keeps its agent from stopping it.

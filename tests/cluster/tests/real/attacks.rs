@@ -73,7 +73,7 @@ fn unfinished(start: impl Into<Bytes>) -> Body {
     Body::new(StreamBody::new(futures::StreamExt::chain(first, futures::stream::pending())))
 }
 
-/// A body of one byte a second, for ever.
+/// A body of one byte a second, indefinitely.
 fn trickle() -> Body {
     let stream = futures::stream::unfold(0_u8, |sent| async move {
         tokio::time::sleep(Duration::from_secs(u64::from(sent.min(1)))).await;

@@ -86,7 +86,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (path, mut report) = (directory.path().join("results.xml"), Report::default());
         for (name, passed) in [("repaired", false), ("broken", true), ("repaired", true), ("broken", false)] {
-            let result = if passed { Outcome::Passed(json!({ "a": "<" })) } else { Outcome::Failed("\x1b[1m</failure> &".into()) };
+            let result = if passed {
+                Outcome::Passed(json!({ "a": "<" }))
+            } else {
+                Outcome::Failed("\x1b[1m</failure> &".into())
+            };
             report.record(name, Duration::from_secs(1), &result);
         }
         report.write(&path).unwrap();

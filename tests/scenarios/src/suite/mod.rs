@@ -107,6 +107,10 @@ struct Table {
 
 impl Table {
     fn prepare_for(&self, platform: &Platform, scenario: &Scenario) -> Result<()> {
-        if scenario.effect == Effect::Creates { platform.testbed.down(false, false) } else { (self.prepare)(platform) }
+        if scenario.effect == Effect::Creates {
+            platform.testbed.down(false, false)
+        } else {
+            (self.prepare)(platform)
+        }
     }
 }

@@ -45,9 +45,13 @@ mod tests {
 
     #[test]
     fn only_a_declared_failure_or_a_missing_prerequisite_is_a_skip() {
-        let (plain, known) = (Scenario::DEFAULT, Scenario { known_failure: Some("two cores"), ..Scenario::DEFAULT });
+        let (plain, known) =
+            (Scenario::DEFAULT, Scenario { known_failure: Some("two cores"), ..Scenario::DEFAULT });
         assert_eq!(Outcome::of(&plain, Err(anyhow!("lost"))), Outcome::Failed("lost".into()));
-        assert_eq!(Outcome::of(&known, Err(anyhow!("slow"))), Outcome::Skipped("known failure: two cores".into()));
+        assert_eq!(
+            Outcome::of(&known, Err(anyhow!("slow"))),
+            Outcome::Skipped("known failure: two cores".into())
+        );
         assert_eq!(Outcome::of(&known, Ok(Value::Null)), Outcome::Passed(Value::Null));
         let missing = anyhow!(Skipped("no history")).context("build");
         assert_eq!(Outcome::of(&plain, Err(missing)), Outcome::Skipped("build: no history".into()));

@@ -41,10 +41,17 @@ impl Results {
             let known = case.map(cells_of).or_else(|| self.recorded(scenario.name));
             known.unwrap_or_else(|| [NOT_RUN, "", ""].map(str::to_owned))
         };
-        let counts = [PASSED, FAILED, SKIPPED, NOT_RUN]
-            .map(|result| format!("{} {result}", all().filter(|one| cells(one)[0].starts_with(result)).count()));
+        let counts = [PASSED, FAILED, SKIPPED, NOT_RUN].map(|result| {
+            format!("{} {result}", all().filter(|one| cells(one)[0].starts_with(result)).count())
+        });
         let rows = all().map(|one| {
-            format!("| `{}` | {} | {} | {} |", one.name, cells(one).join(" | "), one.tier.name(), one.what.replace('|', "\\|"))
+            format!(
+                "| `{}` | {} | {} | {} |",
+                one.name,
+                cells(one).join(" | "),
+                one.tier.name(),
+                one.what.replace('|', "\\|")
+            )
         });
         Self(format!(
             "# Scenario results\n\n\
@@ -83,7 +90,10 @@ mod tests {
         let skipped = Case { skipped: Some("a | b".into()), ..passed("upgrade") };
         let first = Results::default().with(&[passed("up"), passed("down"), skipped]);
         let second = first.with(&[passed("down"), Case { failure: Some("lost".into()), ..passed("down") }]);
-        assert_eq!(["up", "down", "upgrade", "gateway"].map(|name| second.has_passed(name)), [true, false, false, false]);
+        assert_eq!(
+            ["up", "down", "upgrade", "gateway"].map(|name| second.has_passed(name)),
+            [true, false, false, false]
+        );
         assert!(second.0.contains("1 passed, 1 **failed**, 1 skipped"));
     }
 

@@ -7,9 +7,9 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::junit::Report;
+use super::outcome::Outcome;
 use super::selection::Selection;
 use super::tables::TABLES;
-use super::outcome::Outcome;
 use super::{Effect, Scenario, Table};
 use crate::platform::Platform;
 use crate::shape::run_checked;
@@ -53,8 +53,8 @@ pub fn run(options: &Options) -> Result<bool> {
             }
             let start = Instant::now();
             let result = attempt(&platform, table, scenario);
-            reusable =
-                (result.is_ok() && scenario.effect != Effect::Spends).then_some((scenario.hosts, scenario.tier));
+            reusable = (result.is_ok() && scenario.effect != Effect::Spends)
+                .then_some((scenario.hosts, scenario.tier));
             let outcome = Outcome::of(scenario, result);
             match &outcome {
                 Outcome::Passed(_) => passed += 1,

@@ -3,9 +3,9 @@
 use anyhow::{Context, Result};
 use serde_json::Value;
 
+use super::Effect;
 use super::run::attempt;
 use super::tables::{TABLES, all};
-use super::Effect;
 
 /// Lists the scenarios.
 pub fn items() {

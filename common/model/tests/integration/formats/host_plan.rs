@@ -12,7 +12,7 @@ use muster_model::network::{
 use muster_model::plan::{
     Act, ActionSpec, Ask, Attachment, FileSpec, Guard, HostPlan, HttpAsk, Limits, MemberPlan, OnChange, Once,
     PortSpec, Predicate, Probe, ProbeSpec, ReleaseSpec, Rendered, RespAsk, RespCall, RespKeep, Run, S3Ask,
-    S3User, S3Operation, SqlAsk, SqlEngine, StopSpec, Task, TaskKind, TmpfsSpec, UserIds, VolumeSpec,
+    S3Operation, S3User, SqlAsk, SqlEngine, StopSpec, Task, TaskKind, TmpfsSpec, UserIds, VolumeSpec,
 };
 use muster_model::plan::{Links, VirtualAddress};
 use muster_model::spec::Egress;

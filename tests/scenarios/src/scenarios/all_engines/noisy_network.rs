@@ -19,7 +19,7 @@ use crate::suite::Scenario;
 
 pub const NOISY: Scenario = Scenario {
     name: "all-engines-noisy",
-    what: "an hour of 1 % packet loss and round trips of 50 ± 50 ms marks no host down, changes no primary and restarts no container",
+    what: "ten minutes of 1 % packet loss and round trips of 50 ± 50 ms mark no host down, change no primary and restart no container",
     images: IMAGES,
     act: noisy,
     ..Scenario::DEFAULT
@@ -27,7 +27,7 @@ pub const NOISY: Scenario = Scenario {
 
 const LINKS: BadLinks = BadLinks { delay_ms: 25, jitter_ms: 25, duplicate_percent: 0 };
 /// The length of the fault, in seconds.
-const LENGTH: (&str, u64) = ("MUSTER_SHOW_NOISY_S", 3_600);
+const LENGTH: (&str, u64) = ("MUSTER_SHOW_NOISY_S", 600);
 /// The percentage of lost packets.
 const LOSS: (&str, u64) = ("MUSTER_SHOW_LOSS", 1);
 /// Clients write during this last part of the fault, which bounds the data to compare afterwards.

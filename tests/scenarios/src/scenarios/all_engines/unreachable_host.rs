@@ -71,9 +71,11 @@ fn leading(status: &PlatformView) -> Vec<String> {
     leads.map(|member| member.slot.to_string()).collect()
 }
 
-/// The longest gap between two acknowledged writes that ended after `since`, and its end.
+/// The longest gap in the acknowledged writes that ended after `since` or still lasts, and its end.
 pub(crate) fn longest_since(writer: &Writer, since: u64) -> Result<(u64, u64)> {
-    let all = writer.acknowledged()?;
+    let now = now_ms();
+    let mut all = writer.acknowledged()?;
+    all.extend(all.last().map(|last| now.max(*last)));
     let pairs = all.windows(2).filter(|pair| pair[1] > since);
     pairs.map(|pair| (pair[1] - pair[0], pair[1])).max().context("nothing was written")
 }
@@ -111,6 +113,10 @@ fn dark(platform: &Platform) -> Result<Value> {
     let (down, pauses) = seen?;
     let mut samples = json!({ "down_after_ms": down - cut, "reset_after_down_ms": resets(&idle, down)? });
     for (name, (pause, until)) in pauses {
+        ensure!(
+            u128::from(pause) < DARKNESS.as_millis(),
+            "writes to {name} did not resume during the partition"
+        );
         samples[name] = json!({ "pause_ms": pause, "after_down_ms": until.saturating_sub(down) });
     }
     samples["s3_after_down_ms"] = samples[platform_s3(platform)?]["after_down_ms"].clone();

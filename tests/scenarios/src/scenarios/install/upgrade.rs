@@ -24,9 +24,9 @@ use crate::scenarios::all_engines::platform::{end, spec, wait_whole, writers};
 use crate::scenarios::control_plane::leader_loss_per_step::{beside, update};
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::update::{samples, writer};
-use crate::{releases, specs};
 use crate::suite::{Effect, Scenario, Tier};
 use crate::writer::judge_losses;
+use crate::{releases, specs};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {

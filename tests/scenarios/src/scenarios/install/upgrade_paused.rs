@@ -13,9 +13,9 @@ use super::upgrade::{AGENT, COORDINATOR, WATCHED, all_answer, install};
 use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
+use crate::releases;
 use crate::scenarios::all_engines::platform::{healthy, wait_whole};
 use crate::scenarios::control_plane::recovery::all_starts;
-use crate::releases;
 use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
@@ -89,8 +89,10 @@ fn upgrade(platform: &Platform, units: &[(&Host, &str)]) -> Result<()> {
 }
 
 fn upgrade_paused(platform: &Platform) -> Result<Value> {
-    let old_cli =
-        Cli::new(&releases::binaries("0.1.0")?.join("muster"), &platform.testbed.config().dir.join("operator.context.json"));
+    let old_cli = Cli::new(
+        &releases::binaries("0.1.0")?.join("muster"),
+        &platform.testbed.config().dir.join("operator.context.json"),
+    );
     let apply = |delay_s| {
         let path = platform.write_spec("slow.yaml", &with_app(platform, delay_s)?)?;
         old_cli.output(&["--yes", "apply", &path.to_string_lossy()])

@@ -12,13 +12,13 @@ use super::provision::{checkout, succeeded};
 use super::upgrade::{WATCHED, install_release};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
+use crate::releases;
 use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::backups::commands::{self, SOON};
 use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::backups::s3::request;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::bulk_load::{lose_primary, sql};
-use crate::releases;
 use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
@@ -130,8 +130,7 @@ fn update_images(platform: &Platform, spec: &str) -> Result<()> {
 
 fn run(platform: &Platform) -> Result<Value> {
     step("the images of 0.2.0", || seed_released_images(platform, &releases::commit(RELEASE)?, IMAGES))?;
-    let released =
-        install_release(platform, &releases::binaries(RELEASE)?)?;
+    let released = install_release(platform, &releases::binaries(RELEASE)?)?;
     released.up()?;
     let repository = Repository::start(&released)?;
     repository.set_secrets(&released)?;

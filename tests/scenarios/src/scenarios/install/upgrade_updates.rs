@@ -13,6 +13,7 @@ use super::upgrade::{WATCHED, install_release};
 use super::upgrade_release::seed_released_images;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
+use crate::releases;
 use crate::scenarios::all_engines::platform::{end, wait_whole, writers};
 use crate::scenarios::apps::deploy::project::{Project, SERVE};
 use crate::scenarios::backups::commands;
@@ -20,7 +21,6 @@ use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::bulk_load::sql;
 use crate::scenarios::waiting::site::WIKI;
-use crate::releases;
 use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
@@ -46,9 +46,9 @@ const BUILDS: Duration = Duration::from_secs(1_200);
 
 /// Hosts with the binaries and the images of the release, and without the current backup images.
 fn install(platform: &Platform) -> Result<Platform> {
-    let archives = step("the images of 0.3.0", || seed_released_images(platform, &releases::commit(RELEASE)?, IMAGES))?;
-    let released =
-        install_release(platform, &releases::binaries(RELEASE)?)?;
+    let archives =
+        step("the images of 0.3.0", || seed_released_images(platform, &releases::commit(RELEASE)?, IMAGES))?;
+    let released = install_release(platform, &releases::binaries(RELEASE)?)?;
     for host in released.hosts()? {
         archives
             .lines()

@@ -290,6 +290,10 @@ fn min_replicas(platform: &Platform) -> Result<Value> {
     let after = writer.acknowledged()?.len();
     host.unit_start("muster-agent")?;
     ensure!(after == before, "{} keys were acknowledged without a replica", after - before);
+    wait("writes with the replica", Duration::from_secs(60), || {
+        ensure!(writer.acknowledged()?.len() > after, "none is acknowledged");
+        Ok(())
+    })?;
     let samples = finish(platform, writer, 100)?;
     platform.apply(&usual)?;
     members(platform)?;

@@ -100,6 +100,8 @@ pub fn with_app(platform: &Platform, then: fn(Site<'_>) -> Result<Value>) -> Res
 }
 
 fn rest(mut site: Site<'_>) -> Result<Value> {
+    let source = site.reader.file("notes/urls.py");
+    fs::write(&source, fs::read_to_string(&source)?.replace("\"Notes\"", "\"My notes\""))?;
     ends_with(&site.reader.follow("Deploy a new version")?, ONE_NOTE)?;
     serves(&site.pebble, &site.hosts, ONE_NOTE)?;
 
