@@ -88,10 +88,12 @@ def under_writes():
                 assert view("import postgres status db")["phase"] == "copying"
                 run([f"{lab.BIN}/testbed", "kill", host])
                 try:
-                    lab.note(command.communicate(timeout=600)[0])
+                    wait("a new primary", lambda: (new := lab.primary("db")) and new["host"] != host, 60, 1)
                 finally:
                     run([f"{lab.BIN}/testbed", "start", host])
+                lab.note(command.communicate(timeout=900)[0])
                 assert command.returncode == 0
+            assert "sync_standby" in [member["role"] for member in lab.members("db")], "the copy has outrun the replicas"
             assert sql(lab.url("db"), "SELECT max(now) > now() - '10s'::interval FROM beats") == "t", "pg_cron has not survived the failover"
             lab.settle()
             pauses = sql(lab.url("db"), "SELECT extract(epoch FROM now - lag(now) OVER (ORDER BY now)) FROM beats ORDER BY 1 DESC NULLS LAST LIMIT 1")

@@ -13,6 +13,7 @@ from pathlib import Path
 from .record import Import
 from .session import (
     APPLY_SETTINGS,
+    Connection,
     Refused,
     column,
     connect,
@@ -23,9 +24,18 @@ from .session import (
 )
 
 BLOCK_BYTES, LAG_BYTES_MAX = 1 << 20, 8 << 20
-STANDBY_LAG = "SELECT min(pg_current_wal_insert_lsn() - flush_lsn) FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')"
+# That of the synchronous standby, or else of the nearest replica. Patroni keeps a physical slot for each one, also while it is down.
+REPLICA_LAG = """SELECT coalesce(pg_current_wal_insert_lsn() - flush_lsn, 'infinity')
+    FROM pg_replication_slots LEFT JOIN pg_stat_replication ON pid = active_pid AND state = 'streaming'
+    WHERE slot_type = 'physical' ORDER BY sync_state IN ('sync', 'quorum') IS TRUE DESC, 1 LIMIT 1"""
 STORED_COLUMNS = """SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
     WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''"""
+
+
+def wait_for_replica(control: Connection) -> None:
+    """The target's other commits wait behind the copy's WAL, and a replica that is rejoining cannot catch up with it."""
+    while (value(control, REPLICA_LAG) or 0) > LAG_BYTES_MAX:
+        time.sleep(0.02)
 
 
 def _without_password(conninfo: str, name: str) -> tuple[str, dict[str, str]]:
@@ -90,14 +100,12 @@ class Tools:
                 raise _failure(errors.read())
 
     def _relay(self, command: list[str], write: Callable[[bytes], object]) -> None:
-        """No faster than the synchronous standby receives the WAL, because every commit on the target waits behind it."""
         with local() as control, tempfile.TemporaryFile() as errors:
             with subprocess.Popen(command, env=self.dump_environment, stdout=subprocess.PIPE, stderr=errors) as reader:
                 assert reader.stdout
                 while block := reader.stdout.read(BLOCK_BYTES):
                     write(block)
-                    while (value(control, STANDBY_LAG) or 0) > LAG_BYTES_MAX:
-                        time.sleep(0.02)
+                    wait_for_replica(control)
             errors.seek(0)
             if reader.returncode:
                 raise _failure(errors.read())

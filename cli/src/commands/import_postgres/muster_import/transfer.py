@@ -11,7 +11,7 @@ from pathlib import Path
 from . import catalog, teardown
 from .record import FOLLOWING, Import
 from .session import Connection, local, run, sql, value
-from .tools import Tools
+from .tools import Tools, wait_for_replica
 
 # Each of the largest tables gets a pipe of its own.
 SEPARATE_MAX = 64
@@ -27,6 +27,8 @@ def copy(control: Connection, job: Import) -> None:
     teardown.on_target(control, job)
     with job.source() as source, tempfile.TemporaryDirectory() as scratch:
         teardown.at_source(source, job)
+        begin("waiting for a replica of the target")
+        wait_for_replica(control)
         job.schema = catalog.fingerprint(source)
         login = _create_staging(control, source, job)
         _publish(source, job)
