@@ -19,8 +19,8 @@ use muster_runtime::config::EXIT_USAGE;
 use muster_runtime::metrics::ListenAddress;
 use muster_runtime::telemetry;
 
-/// Idle time after which a blocking thread exits and frees its stack. Blocking work occurs only every few seconds.
-const THREAD_IDLE: Duration = Duration::from_secs(1);
+/// Idle time after which a blocking thread exits and frees its stack. It is longer than the interval of the disk check.
+const THREAD_IDLE: Duration = Duration::from_millis(1_500);
 
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MUSTER_COMMIT"), ")");
 

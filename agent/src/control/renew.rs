@@ -7,7 +7,7 @@ use std::time::Duration;
 use muster_proto::identity::RenewRequest;
 use muster_proto::identity::identity_client::IdentityClient;
 use muster_runtime::backoff::Backoff;
-use muster_runtime::clock::SharedClock;
+use muster_runtime::clock::{SharedClock, next_tick};
 use muster_runtime::dial;
 use muster_runtime::rpc;
 use muster_runtime::tasks::TaskGroup;
@@ -44,7 +44,7 @@ async fn keep_valid(link: &Link, clock: &SharedClock) {
         }
         if !due && !rotated {
             backoff.reset();
-            tokio::time::sleep(POLL).await;
+            next_tick(POLL).await;
             continue;
         }
         match renew(link).await {

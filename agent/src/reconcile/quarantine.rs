@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use muster_model::observed::Condition;
 use muster_model::plan::{HostPlan, QUARANTINED_MAX, Quarantined, UnmountedVolume};
+use muster_runtime::clock::next_tick;
 use muster_runtime::simulated;
 use muster_runtime::tasks::TaskGroup;
 
@@ -37,7 +38,7 @@ pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible
         let done = token.run_until_cancelled(simulated::blocking(move || round(&agent, &known))).await;
         sizes = done.and_then(Result::ok).unwrap_or_default();
         for _ in 0..PERIODS_AT_REST {
-            token.run_until_cancelled(tokio::time::sleep(PERIOD)).await;
+            token.run_until_cancelled(next_tick(PERIOD)).await;
             if !sizes.is_empty() || inputs() != before {
                 break;
             }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use muster_runtime::clock::next_tick;
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::Instant;
 
@@ -18,7 +19,7 @@ pub(crate) async fn snapshots(raft: Raft, log: LogStore, policy: SnapshotPolicy)
     let mut taken = None;
     let mut triggered = None;
     loop {
-        tokio::time::sleep(TICK.min(policy.interval)).await;
+        next_tick(TICK.min(policy.interval)).await;
         let (applied, snapshot, stopped) = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();

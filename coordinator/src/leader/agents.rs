@@ -10,6 +10,7 @@ use muster_model::ids::{Generation, HostId};
 use muster_model::plan::{HostPlan, previous_secret};
 use muster_model::spec::DECLARED_SECRET_PREFIX;
 use muster_proto::agents::{PlanUpdate, to_agent};
+use muster_runtime::clock::next_tick;
 
 use super::{Leader, TICK};
 use crate::leader::sessions::json;
@@ -25,7 +26,7 @@ impl Leader {
             tokio::select! {
                 Ok(()) = applied.changed() => {}
                 Ok(()) = sessions.changed() => {}
-                () = tokio::time::sleep(TICK) => {}
+                () = next_tick(TICK) => {}
             }
         }
     }

@@ -10,6 +10,7 @@ use muster_model::ids::HostId;
 use muster_model::image::query::{Exported, ImageQuery};
 use muster_model::image::{IMAGE_MAX, IMAGE_NAMES_MAX, PushState, is_digest};
 use muster_model::plan::mark_of;
+use muster_runtime::clock::next_tick;
 
 use super::Leader;
 use super::throttle::Throttle;
@@ -41,7 +42,7 @@ impl Leader {
         let mut throttle = Throttle::new(Duration::from_secs(5), Duration::from_secs(600));
         let mut attempts = 0;
         loop {
-            tokio::time::sleep(PERIOD).await;
+            next_tick(PERIOD).await;
             let state = self.parts.replica.state();
             if !state.pins_images() {
                 continue;

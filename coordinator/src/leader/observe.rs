@@ -10,6 +10,7 @@ use muster_core::state::CaFollower;
 use muster_core::state::command::CommandKind;
 use muster_model::ids::{HostId, LogIndex};
 use muster_model::observed::Report;
+use muster_runtime::clock::next_tick;
 
 use super::{Leader, TICK};
 use crate::leader::sessions::SessionView;
@@ -75,7 +76,7 @@ impl Leader {
             tokio::select! {
                 Ok(()) = sessions.changed() => gather().await,
                 Ok(()) = applied.changed() => gather().await,
-                () = tokio::time::sleep(TICK) => {}
+                () = next_tick(TICK) => {}
             }
         }
     }

@@ -12,6 +12,7 @@ use muster_core::state::command::CommandKind;
 use muster_core::state::{CertificateNote, RouteSecretChange, State};
 use muster_model::ids::Name;
 use muster_model::time::Timestamp;
+use muster_runtime::clock::next_tick;
 use tokio::time::Instant;
 
 use super::{Leader, TICK};
@@ -49,7 +50,7 @@ impl Leader {
                 }
             }
             drop(state);
-            let mut tick = std::pin::pin!(tokio::time::sleep(TICK));
+            let mut tick = std::pin::pin!(next_tick(TICK));
             loop {
                 tokio::select! {
                     Some(secret) = running.next() => drop(busy.remove(&secret)),

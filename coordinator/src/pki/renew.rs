@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use muster_core::state::command::{Command, CommandKind};
 use muster_core::state::{CaFollower, State};
+use muster_runtime::clock::next_tick;
 use muster_runtime::keys::NodeKey;
 use muster_runtime::tasks::OnError;
 
@@ -25,8 +26,7 @@ pub fn start(data_dir: &DataDir, node: &NodeFile, parts: &Parts) {
     node.has_log = true;
     let (tasks, stop) = (parts.tasks.clone(), parts.tasks.token());
     tasks.spawn("own certificate", OnError::Log, async move {
-        let mut tick = tokio::time::interval(POLL_INTERVAL);
-        while stop.run_until_cancelled(tick.tick()).await.is_some() {
+        while stop.run_until_cancelled(next_tick(POLL_INTERVAL)).await.is_some() {
             if let Err(error) = follow_group(&data_dir, &mut node, &parts) {
                 tracing::warn!(
                     error = format!("{error:#}"),

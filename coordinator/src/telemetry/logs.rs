@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use muster_runtime::clock::next_tick;
 use muster_runtime::telemetry::recent::{OWN, Taken};
 
 use super::Outbox;
@@ -19,7 +20,7 @@ const BATCH: usize = 64 << 10;
 pub async fn run(parts: Parts, outbox: Outbox) -> Result<(), Infallible> {
     let mut sending = false;
     loop {
-        tokio::time::sleep(EVERY).await;
+        next_tick(EVERY).await;
         let was_sending = std::mem::replace(&mut sending, outbox.is_wanted());
         if sending {
             if !was_sending {

@@ -11,6 +11,7 @@ use muster_core::state::State;
 use muster_model::ids::{HostId, MemberId};
 use muster_model::trace::{Span, SpanContext};
 use muster_proto::agents::{TraceParent, TraceParents, to_agent};
+use muster_runtime::clock::next_tick;
 use muster_runtime::otlp;
 
 use super::Outbox;
@@ -101,7 +102,7 @@ fn message(parents: &Parents) -> to_agent::Message {
 /// Never.
 pub async fn run(parts: Parts, outbox: Outbox) -> Result<(), Infallible> {
     loop {
-        tokio::time::sleep(PERIOD).await;
+        next_tick(PERIOD).await;
         export(&parts, &outbox);
     }
 }

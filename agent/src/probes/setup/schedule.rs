@@ -8,7 +8,8 @@ use futures::stream::FuturesUnordered;
 use muster_model::ids::MemberId;
 use muster_model::plan::{Ask, MemberPlan, ProbeSpec, SetupAsk, digest_of};
 use muster_runtime::backoff::Backoff;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use muster_runtime::clock::next_tick;
+use tokio::time::Instant;
 
 use crate::container::secrets::SecretMap;
 use crate::probes::{prober, request};
@@ -36,12 +37,10 @@ struct Last {
 pub async fn run(shared: &Shared) {
     let mut runs: BTreeMap<MemberId, Last> = BTreeMap::new();
     let mut in_progress = FuturesUnordered::new();
-    let mut ticks = interval(POLL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut disconnected = Instant::now();
     loop {
         tokio::select! {
-            _ = ticks.tick() => {
+            () = next_tick(POLL) => {
                 if !shared.is_connected() {
                     disconnected = Instant::now();
                 }

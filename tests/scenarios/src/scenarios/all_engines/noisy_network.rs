@@ -1,4 +1,4 @@
-//! Every engine runs for an hour on a network with packet loss and jitter, which must not be mistaken for a failure.
+//! Every engine runs on a network with packet loss and jitter, which must not be mistaken for a failure.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
