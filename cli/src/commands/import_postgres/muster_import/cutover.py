@@ -23,7 +23,7 @@ def finish(control: Connection, job: Import) -> None:
             omissions = omitted(source)
             fence.install(source, job)
             verify.compare_large_objects(source, staging)
-            verify.catch_up(source, staging, job, verify.CATCH_UP_SECONDS)
+            verify.work_off_backlog(source, staging, job)
             emit(progress="stopping the source's writes")
             job.result = {"tables": tables, "rows": rows, "omissions": omissions, "paused_at": time.time()}
             _seal(source, staging, job)

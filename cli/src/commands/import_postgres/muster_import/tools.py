@@ -23,7 +23,7 @@ from .session import (
     value,
 )
 
-BLOCK_BYTES, LAG_BYTES_MAX = 1 << 20, 8 << 20
+BLOCK_BYTES, LAG_BYTES_MAX = 1 << 20, 2 << 20
 # That of the synchronous standby, or else of the nearest replica. Patroni keeps a physical slot for each one, also while it is down.
 REPLICA_LAG = """SELECT coalesce(pg_current_wal_insert_lsn() - flush_lsn, 'infinity')
     FROM pg_replication_slots LEFT JOIN pg_stat_replication ON pid = active_pid AND state = 'streaming'
@@ -34,6 +34,8 @@ STORED_COLUMNS = """SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum
 
 def wait_for_replica(control: Connection) -> None:
     """The target's other commits wait behind the copy's WAL, and a replica that is rejoining cannot catch up with it."""
+    # Only flushed WAL is sent.
+    control.execute("SELECT pg_logical_emit_message(false, 'muster', '', flush => true)")
     while (value(control, REPLICA_LAG) or 0) > LAG_BYTES_MAX:
         time.sleep(0.02)
 

@@ -9,7 +9,7 @@ from . import catalog, fence
 from .record import Import
 from .session import Connection, Refused, emit, local, value
 
-CATCH_UP_SECONDS = 60
+CATCH_UP_SECONDS, ROUNDS_MAX = 120, 10
 # The longest that a table's writers wait for the target.
 LOCKED_SECONDS = 2
 SNAPSHOT = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT"
@@ -29,9 +29,23 @@ def catch_up(source: Connection, staging: Connection, job: Import, seconds: floa
     source.execute(f"UPDATE {job.name}.marker SET token = '{token}'")
     while value(staging, f"SELECT token FROM {job.name}.marker") != token:
         if time.monotonic() > deadline:
-            raise Refused("import-behind", "the target has not caught up with the source",
-                          "see `muster import postgres status` and the target's log, and try again when the source has fewer writes")
+            raise _behind()
         time.sleep(0.005)
+
+
+def work_off_backlog(source: Connection, staging: Connection, job: Import) -> None:
+    """Returns when the lag is short enough for writers to wait for it. Each round leaves what the source committed meanwhile."""
+    for _ in range(ROUNDS_MAX):
+        began = time.monotonic()
+        catch_up(source, staging, job, CATCH_UP_SECONDS)
+        if time.monotonic() - began < LOCKED_SECONDS / 2:
+            return
+    raise _behind()
+
+
+def _behind() -> Refused:
+    return Refused("import-behind", "the target has not caught up with the source",
+                   "see `muster import postgres status` and the target's log, and try again when the source has fewer writes")
 
 
 def compare(source: Connection, staging: Connection, job: Import) -> tuple[int, int]:
@@ -42,7 +56,7 @@ def compare(source: Connection, staging: Connection, job: Import) -> tuple[int, 
         locker.execute(f"SET idle_in_transaction_session_timeout = '{LOCKED_SECONDS + 1}s'")
 
         def take_snapshots(table: str) -> None:
-            catch_up(source, staging, job, CATCH_UP_SECONDS)
+            work_off_backlog(source, staging, job)
             with locker.transaction():
                 locker.execute(f"{fence.LOCK_TIMEOUT}; LOCK TABLE ONLY {table} IN SHARE MODE")
                 catch_up(source, staging, job, LOCKED_SECONDS)
