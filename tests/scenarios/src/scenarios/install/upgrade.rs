@@ -24,7 +24,7 @@ use crate::scenarios::all_engines::platform::{end, spec, wait_whole, writers};
 use crate::scenarios::control_plane::leader_loss_per_step::{beside, update};
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::update::{samples, writer};
-use crate::suite::{Effect, Scenario, Tier};
+use crate::suite::{Effect, Scenario};
 use crate::writer::judge_losses;
 use crate::{releases, specs};
 
@@ -32,7 +32,6 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "upgrade",
         what: "a platform of the previous release is upgraded manually, host by host, under writes to every engine, and no container restarts",
-        tier: Tier::Commit,
         images: IMAGES,
         runs: 3,
         effect: Effect::Spends,
