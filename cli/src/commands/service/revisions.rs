@@ -89,7 +89,7 @@ pub async fn roll_back(app: &App, args: &RollbackArgs) -> Result<Exit> {
     match plan.to {
         Some(to) => app.confirm(Risk::Disruptive, &format!("Roll {service} back to revision {to}?"))?,
         None if plan.resumes => {
-            app.confirm(Risk::Disruptive, &format!("Resume the rollback of {service}?"))?
+            app.confirm(Risk::Disruptive, &format!("Resume the rollback of {service}?"))?;
         }
         None => return op::follow(app, &client, OperationId(0), false).await,
     }
