@@ -185,7 +185,7 @@ fn a_paused_procedure_is_reevaluated_when_resumed() {
     assert_eq!(
         labels,
         [crate::model::procedure::OPERATOR_CONFIRMATION],
-        "nothing is left but the operator's word"
+        "only the operator's confirmation remains"
     );
     let is_word = |reason: &str, confirms: bool| {
         let (reason, remedy) = (test_reason(reason), "look".to_owned());

@@ -107,7 +107,7 @@ fn an_operation_paused_by_a_pending_stop_resumes_once_it_completes() {
     assert!(operation(&mut world, id).needs_operator.is_some());
     assert_eq!(resumed_step(&world), None);
     seen(&mut world, "web/2").refused.clear();
-    assert_eq!(resumed_step(&world), None, "its agent began anew, and is about to refuse it again");
+    assert_eq!(resumed_step(&world), None, "its agent restarted, and is about to refuse it again");
     seen(&mut world, "web/2").container_hash = ordered;
     assert_eq!(resumed_step(&world), Some(Step::Choose));
 }

@@ -71,7 +71,7 @@ mod tests {
         assert_eq!(unreached.transfer_target(&status(&ALL), now), None, "two of five agree on nothing");
         assert!(!unreached.record("k2", true));
         assert_eq!(unreached.transfer_target(&three, now), None);
-        assert!(!unreached.record("k2", false), "it begins anew");
+        assert!(!unreached.record("k2", false), "it starts again");
         assert!(unreached.record("k2", false));
         assert_eq!(unreached.transfer_target(&three, now), Some(2));
     }

@@ -22,8 +22,8 @@ def finish(control: Connection, job: Import) -> None:
             tables, rows = verify.compare(source, staging, job)
             omissions = omitted(source)
             fence.install(source, job)
-            verify.compare_large_objects(source, staging)
             verify.work_off_backlog(source, staging, job)
+            verify.compare_large_objects(source, staging)
             emit(progress="stopping the source's writes")
             job.result = {"tables": tables, "rows": rows, "omissions": omissions, "paused_at": time.time()}
             _seal(source, staging, job)
