@@ -104,11 +104,12 @@ def under_writes():
                 assert "comparing" in command.stdout.readline()
             lab.note(step("finish db", says="matched"))
             writes = result(app)
-        step("finish db", says="copied only once, at `start`: public.cache")
-        step("abort db", code=1, says="has taken over")
+        step("finish db --database shop", says="empty after a failover or switchover: public.cache")
+        step("abort db --database shop", code=1, says="has taken over")
         assert not source.slots() and "planted" not in muster("logs db --tail 5000").replace("planted_query_text", "")
         source.sql("DELETE FROM part", code=3, says="has moved")
-    kept = sql(lab.url("db", "shop"), "SELECT count(*) FROM bulk; TABLE names; SELECT encode(lo_get(object), 'escape') FROM cache; ALTER TABLE part OWNER TO app")
+    kept = sql(lab.url("db", "shop"), "SELECT count(*) FROM bulk; TABLE names; "
+                                      "SELECT encode(lo_get(min(oid)), 'escape') FROM pg_largeobject_metadata; ALTER TABLE part OWNER TO app")
     assert kept == "1900000\nZoë\nlarge", kept
     lab.assert_unrecorded("pass:word")
     return {**writes, "target_gap_ms": int(float(pauses) * 1000)}
@@ -122,4 +123,5 @@ def between_services():
         with writer(lab.url("old"), muster("conn old --part password"), "upgraded") as app:
             step("start db --from old --database upgraded")
             step("finish db")
+            assert sql(lab.url("db", "upgraded"), "SELECT encode(lo_get(object), 'escape') FROM cache") == "large"
             return result(app)

@@ -30,7 +30,7 @@ OBSTACLES = (
     ("row_security_active(oid)", "row-level security hides rows of", "give the user BYPASSRLS"),
 )
 OMISSIONS = (
-    ("unlogged tables are copied only once, at `start`", f"SELECT oid::regclass::text FROM ({catalog.RELATIONS}) c WHERE relkind = 'r' AND relpersistence = 'u'"),
+    ("unlogged tables are copied only at `start`, and are empty after a failover or switchover", f"SELECT oid::regclass::text FROM ({catalog.RELATIONS}) c WHERE relkind = 'r' AND relpersistence = 'u'"),
     ("materialized views need a refresh afterwards", f"SELECT oid::regclass::text FROM ({catalog.RELATIONS}) c WHERE relkind = 'm'"),
     ("tables of extensions are copied only once, at `start`", "SELECT unnest(extconfig)::regclass::text FROM pg_extension WHERE extname <> 'pg_cron'"),
     ("scheduled jobs are not copied", "SELECT extname FROM pg_extension WHERE extname = 'pg_cron'"),

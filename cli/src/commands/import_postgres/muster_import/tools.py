@@ -24,10 +24,10 @@ from .session import (
 )
 
 BLOCK_BYTES, LAG_BYTES_MAX = 1 << 20, 2 << 20
-# That of the synchronous standby, or else of the nearest replica. Patroni keeps a physical slot for each one, also while it is down.
+# That of the synchronous standby, or else of the nearest replica. Each has a slot with its member's name, also while it is down.
 REPLICA_LAG = """SELECT coalesce(pg_current_wal_insert_lsn() - flush_lsn, 'infinity')
     FROM pg_replication_slots LEFT JOIN pg_stat_replication ON pid = active_pid AND state = 'streaming'
-    WHERE slot_type = 'physical' ORDER BY sync_state IN ('sync', 'quorum') IS TRUE DESC, 1 LIMIT 1"""
+    WHERE slot_type = 'physical' AND slot_name ~ '_[0-9]+_[0-9]+$' ORDER BY sync_state IN ('sync', 'quorum') IS TRUE DESC, 1 LIMIT 1"""
 STORED_COLUMNS = """SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
     WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''"""
 
