@@ -56,7 +56,9 @@ pub async fn join(state: &Path, options: JoinOptions) -> anyhow::Result<Record> 
     )?;
     let state = held.path();
     let dir = IdentityDir::new(state);
-    if dir.exists() && !options.adopt {
+    if options.adopt {
+        dir.undo_interrupted().context("cannot restore the identity after an interrupted adoption")?;
+    } else if dir.exists() {
         let record = dir.record()?;
         bail!(
             "this host has already joined as `{}` in platform {}; use --adopt to move it to a rebuilt \

@@ -135,6 +135,18 @@ impl IdentityDir {
         Ok(fs::File::open(self.path.join(".."))?.sync_all()?)
     }
 
+    /// Restores the previous identity if [`Self::create`] was interrupted between its two renames.
+    ///
+    /// # Errors
+    /// It cannot be renamed.
+    pub fn undo_interrupted(&self) -> std::io::Result<()> {
+        let [before, new] = ["before", "new"].map(|extension| self.path.with_extension(extension));
+        if !self.exists() && before.exists() && new.exists() {
+            fs::rename(before, &self.path)?;
+        }
+        Ok(())
+    }
+
     /// Replaces certificate and CA.
     ///
     /// # Errors

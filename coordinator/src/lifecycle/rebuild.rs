@@ -28,7 +28,7 @@ use muster_runtime::secret::Secret;
 
 use crate::lifecycle::data_dir::{DataDir, NodeFile};
 use crate::lifecycle::init::{Init, certificate_life, first_operator, import_instructions, known};
-use crate::lifecycle::recovery::{RecoveredState, rejoin_commands, start_incarnation};
+use crate::lifecycle::recovery::{RecoveredState, finish_interrupted, rejoin_commands, start_incarnation};
 use crate::pki::authority::{CA_KEY, FORMER_CA, bound_to, record};
 
 /// The first node ID and term. Both can restart at 1, because the new group accepts no message from the old one.
@@ -57,6 +57,13 @@ pub struct Rebuild {
 /// # Errors
 /// The directory is in use; a bundle is damaged, missing or from another platform; or a file cannot be written.
 pub fn rebuild(data_dir: &DataDir, options: &Rebuild) -> Result<Vec<String>> {
+    if data_dir.node().is_ok() && finish_interrupted(data_dir)? {
+        return Ok(vec![
+            "completed an interrupted rebuild; start the coordinator, then rejoin each host: \
+             docs/troubleshooting/control-plane-recovery.md"
+                .to_owned(),
+        ]);
+    }
     data_dir.ensure_fresh()?;
     let bundles = read_all(&options.from)?;
     let (kept, mut lines) = newest_copy(&bundles)?;

@@ -386,7 +386,7 @@ pub(crate) fn start_incarnation(
 }
 
 /// Renames the new log into place if the old one is gone. Returns whether it did.
-fn finish_interrupted(data_dir: &DataDir) -> Result<bool> {
+pub(super) fn finish_interrupted(data_dir: &DataDir) -> Result<bool> {
     let (log, new) = (data_dir.path("log"), data_dir.path(NEW_LOG_DIR));
     if log.join("node.json").exists() || !new.join("node.json").exists() {
         return Ok(false);

@@ -52,6 +52,9 @@ async fn a_host_of_a_lost_platform_is_adopted_by_the_rebuilt_one() {
         let rebuilt = Cluster::single().await;
         let refused = join(&state, options(&rebuilt, false).await).await.expect_err("joined already");
         assert!(refused.to_string().contains("--adopt"), "{refused:#}");
+        // As after a crash between the two renames of an earlier attempt.
+        std::fs::rename(state.join("identity"), state.join("identity.before")).unwrap();
+        std::fs::create_dir(state.join("identity.new")).unwrap();
         let second = join(&state, options(&rebuilt, true).await).await.expect("is adopted");
         assert_eq!(second.host, first.host, "the key is the host");
         assert_ne!(second.platform_id, first.platform_id);

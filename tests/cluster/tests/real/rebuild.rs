@@ -131,6 +131,10 @@ async fn a_platform_is_rebuilt_from_its_agents_bundles() {
         assert!(done.ok, "{done:?}");
         println!("{}", done.out);
         assert!(done.out.contains("incarnation 2 of platform shop"), "{done:?}");
+        // As after a crash before the last rename.
+        std::fs::rename(cluster.nodes[0].dir.join("log"), cluster.nodes[0].dir.join("log.new")).unwrap();
+        let resumed = rebuild(&cluster, &[&whole], &[]).await;
+        assert!(resumed.ok, "{resumed:?}");
         let again = rebuild(&cluster, &[&whole], &[]).await;
         assert!(!again.ok && again.err.contains("belongs to coordinator"), "{again:?}");
 
