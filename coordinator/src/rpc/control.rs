@@ -561,10 +561,8 @@ impl Control for Controls {
             return Ok(view(&client.explanation(found)));
         }
         let about = name("about", &about)?;
-        let host = || explain::host(&state, state.host_named(&about)?.0, now);
-        let found = explain::service(&state, &about, now).or_else(host);
-        let found =
-            found.ok_or_else(|| Status::not_found(format!("there is no service or host `{about}`")))?;
+        let found = explain::named(&state, &about, now)
+            .ok_or_else(|| Status::not_found(format!("there is no service or host `{about}`")))?;
         Ok(view(&client.explanation(found)))
     }
 

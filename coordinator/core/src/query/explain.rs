@@ -13,6 +13,20 @@ use crate::state::{State, Step};
 /// The number of events shown.
 const EVENTS: usize = 12;
 
+/// Explains the service or the host with this name, or both if they share it.
+#[must_use]
+pub fn named(state: &State, name: &Name, now: Timestamp) -> Option<ExplainView> {
+    let host = state.host_named(name).and_then(|(id, _)| host(state, id, now));
+    match (service(state, name, now), host) {
+        (Some(service), Some(host)) => Some(ExplainView {
+            sections: [service.sections, host.sections].concat(),
+            events: service.events,
+            ..host
+        }),
+        (service, host) => service.or(host),
+    }
+}
+
 /// Explains a service and its children. `None` if it does not exist.
 #[must_use]
 pub fn service(state: &State, name: &Name, now: Timestamp) -> Option<ExplainView> {

@@ -25,6 +25,18 @@ fn one_slot_is_explained_without_the_others() {
     assert!(explain::slot(&world.state, &"pg-main/9".parse().unwrap(), world.now).is_none());
 }
 
+/// `muster host drain` reads the host's members from this.
+#[test]
+fn a_service_does_not_hide_a_host_of_the_same_name() {
+    let mut world = World::with_postgres();
+    world.state.hosts.get_mut(&host_id(1)).unwrap().name = name("pg-main");
+    let view = explain::named(&world.state, &name("pg-main"), world.now).unwrap();
+    assert!(!view.members.is_empty());
+    for title in ["Placement of pg-main", "Host"] {
+        assert!(view.sections.iter().any(|section| section.title == title), "{title}");
+    }
+}
+
 /// Such a service would be shown as not bootstrapped forever.
 #[test]
 fn bootstrap_is_not_mentioned_for_independent_members() {
