@@ -42,6 +42,20 @@ struct Due {
     every: Duration,
     probe: Probe,
     session: Arc<Mutex<Option<request::Session>>>,
+    /// The session is that of a frequent check with the same login. If it is in use, either check opens another.
+    borrows: bool,
+}
+
+impl Due {
+    fn new(key: Key, every: Duration, probe: &Probe) -> Self {
+        Self { key, every, probe: probe.clone(), session: Arc::default(), borrows: false }
+    }
+
+    /// The member, port, user, secret and database of an SQL check.
+    fn login(&self) -> Option<(MemberId, u16, [&str; 3])> {
+        let Ask::Sql(ask) = &self.probe.ask else { return None };
+        Some((self.key.0, ask.port, [&ask.user, &ask.secret, &ask.database]))
+    }
 }
 
 /// The checks of the running members, and what they were derived from.
@@ -142,12 +156,15 @@ async fn run_check(shared: &Arc<Shared>, due: Due, origin: Instant, started: Ins
         }
         answer = request::ask_again(shared.runtime.as_ref(), &target, &due.probe, &mut session).await;
     }
-    *due.session.lock().await = session.filter(|_| due.every <= FREQUENT);
+    *due.session.lock().await = session.filter(|_| due.every <= FREQUENT || due.borrows);
     let took = started.elapsed();
     // Never after a failure: two attempts in quick succession would count one short outage twice.
     let is_aligned = answer.ok && Millis::from(due.every).0.is_multiple_of(GRID_MS);
     let again = started + due.every;
-    let again = if is_aligned { on_grid(origin, again, Duration::from_millis(GRID_MS)) } else { again };
+    // By then the frequent check has returned its session.
+    let offset = if due.borrows { POLL } else { Duration::ZERO };
+    let again =
+        if is_aligned { on_grid(origin + offset, again, Duration::from_millis(GRID_MS)) } else { again };
     if answer.ok {
         // Before the result is reported: the coordinator then counts on the member's data.
         shared.record_data(due.key.0).await;
@@ -164,23 +181,26 @@ fn checks(plan: &HostPlan, running: &[MemberId]) -> Vec<Due> {
     let mut due = Vec::new();
     for member in plan.members.iter().filter(|member| running.contains(&member.member)) {
         for spec in member.rendered.probes.iter().filter(|spec| !matches!(spec.probe.ask, Ask::Setup(_))) {
-            due.push(Due {
-                key: (member.member, Some(spec.name.clone())),
-                every: Duration::from_millis(spec.every_ms).max(SHORTEST),
-                probe: spec.probe.clone(),
-                session: Arc::default(),
-            });
+            let every = Duration::from_millis(spec.every_ms).max(SHORTEST);
+            due.push(Due::new((member.member, Some(spec.name.clone())), every, &spec.probe));
         }
         if let Some(probe) = &member.rendered.system_id {
-            due.push(Due {
-                key: (member.member, None),
-                every: SYSTEM_ID_PERIOD,
-                probe: probe.clone(),
-                session: Arc::default(),
-            });
+            due.push(Due::new((member.member, None), SYSTEM_ID_PERIOD, probe));
         }
     }
+    share_sessions(&mut due);
     due
+}
+
+/// A login costs far more than a check: a key derivation here, and a process in the server.
+fn share_sessions(checks: &mut [Due]) {
+    let (frequent, others): (Vec<_>, Vec<_>) =
+        checks.iter_mut().filter(|due| due.login().is_some()).partition(|due| due.every <= FREQUENT);
+    for due in others {
+        if let Some(owner) = frequent.iter().find(|owner| owner.login() == due.login()) {
+            (due.session, due.borrows) = (Arc::clone(&owner.session), true);
+        }
+    }
 }
 
 pub(super) async fn keep(shared: &Shared, member: MemberId, name: &str, answer: Answer, took: Duration) {
@@ -287,5 +307,20 @@ mod tests {
         assert_eq!(read("[null]"), None);
         assert_eq!(read("two words"), None);
         assert_eq!(read(""), None);
+    }
+
+    #[test]
+    fn a_session_is_shared_only_within_a_member_and_a_login() {
+        let check = |(member, seconds, user): (u64, u64, &str)| {
+            let sql = serde_json::json!({
+                "engine": "postgres", "port": 5432, "user": user, "secret": "s", "database": "d", "statement": "",
+            });
+            let probe = Probe { timeout_ms: 1, ask: Ask::Sql(serde_json::from_value(sql).unwrap()) };
+            Due::new((MemberId(member), None), Duration::from_secs(seconds), &probe)
+        };
+        let mut all = [(1, 1, "a"), (1, 2, "a"), (1, 2, "b"), (2, 2, "a"), (1, 1, "a")].map(check);
+        share_sessions(&mut all);
+        let shares = all.each_ref().map(|due| Arc::ptr_eq(&due.session, &all[0].session));
+        assert_eq!(shares, [true, true, false, false, false]);
     }
 }

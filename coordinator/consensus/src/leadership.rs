@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use muster_runtime::backoff::Backoff;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::Fatal;
 use openraft::{Instant as _, ServerState};
@@ -15,9 +16,9 @@ use crate::types::NodeId;
 /// `election_max`. An openraft leader steps down only when it learns of another. By then the majority has a new leader,
 /// which would consider a host down while its agent stays connected here.
 const QUORUM_LOSS_TIMEOUTS: u32 = 5;
-/// Polls per `election_max`. Polling is needed because a partitioned leader receives no change notifications.
+/// Polls per `election_max` by a leader without a quorum. Acknowledgements cause no change notification.
 const POLLS_PER_TIMEOUT: u32 = 10;
-/// The delay before rereading the metrics: Raft signals a change just before all of it is visible.
+/// The first delay before rereading the metrics: Raft signals a change just before all of it is visible.
 const REREAD_DELAY: Duration = Duration::from_millis(1);
 
 /// This node's view of the leadership. A partitioned leader learns late that it was deposed, so code that depends on
@@ -38,11 +39,11 @@ pub(crate) async fn follow(
 ) {
     // Wait on the server metrics only: the full metrics change several times per entry.
     let (metrics, mut changes) = (raft.metrics(), raft.server_metrics());
-    let (mut changed, mut closed) = (false, false);
+    let (mut reread, mut closed) = (Backoff::new(REREAD_DELAY, election_max), false);
     // The last time this node needed no acknowledgements: it was not the leader, or was the only voter.
     let mut quorum_needed_since = Instant::now();
     loop {
-        let (now, running, partitioned) = {
+        let (now, running, left) = {
             let metrics = metrics.borrow_watched();
             let am_leader =
                 metrics.state == ServerState::Leader && metrics.current_leader == Some(metrics.id);
@@ -53,8 +54,13 @@ pub(crate) async fn follow(
             let ack_age = metrics.last_quorum_acked.as_ref().map(|at| at.elapsed());
             let silence = ack_age.unwrap_or(Duration::MAX).min(quorum_needed_since.elapsed());
             let now = Leadership { leader: metrics.current_leader, term: metrics.current_term, am_leader };
-            (now, metrics.running_state.clone(), silence >= election_max * QUORUM_LOSS_TIMEOUTS)
+            (
+                now,
+                metrics.running_state.clone(),
+                (election_max * QUORUM_LOSS_TIMEOUTS).saturating_sub(silence),
+            )
         };
+        let partitioned = left.is_zero();
         // The final metrics contain the reason for stopping, unless Raft panicked.
         let running = if closed { running.and(Err(Fatal::Panicked)) } else { running };
         let no_leader = partitioned || running.is_err();
@@ -70,9 +76,10 @@ pub(crate) async fn follow(
             }
             return;
         }
-        let update =
-            timeout(if changed { REREAD_DELAY } else { election_max / POLLS_PER_TIMEOUT }, changes.changed())
-                .await;
-        (changed, closed) = (update.is_ok(), matches!(update, Ok(Err(_))));
+        let due = if partitioned { election_max / POLLS_PER_TIMEOUT } else { left };
+        if let Ok(update) = timeout(reread.next_delay().min(due), changes.changed()).await {
+            reread.reset();
+            closed = update.is_err();
+        }
     }
 }

@@ -63,10 +63,14 @@ pub(crate) async fn watch(
 ) {
     let silence = heartbeat * 9 / 4;
     while !*outdated.borrow() {
-        sleep(heartbeat / 2).await;
+        sleep(silence.checked_sub(heard.age()).filter(|left| !left.is_zero()).unwrap_or(heartbeat / 2)).await;
         let followed = match current_role(&raft) {
             Role::Stopped => return,
-            Role::Other => continue,
+            // A leader that is heard from now is not silent for another `silence`.
+            Role::Other => {
+                sleep(heartbeat * 3 / 2).await;
+                continue;
+            }
             Role::Follower(followed) => followed,
         };
         if heard.age() < silence || !refused(&followed.endpoint, heartbeat).await {

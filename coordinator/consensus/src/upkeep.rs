@@ -11,7 +11,7 @@ use crate::log::LogStore;
 use crate::node::Raft;
 
 /// Short, because large entries fill the memory quickly.
-const TICK: Duration = Duration::from_millis(100);
+const TICK: Duration = Duration::from_millis(250);
 
 /// Triggers snapshots by count, bytes and time until Raft ends.
 pub(crate) async fn snapshots(raft: Raft, log: LogStore, policy: SnapshotPolicy) {
