@@ -66,8 +66,6 @@ pub struct Scenario {
     /// Targets for the medians of its samples. Only `tests/show` checks them, because CI machines are shared.
     pub medians: &'static [(&'static str, f64)],
     pub effect: Effect,
-    /// Why a small machine or an outside package can make it fail. It still runs, and a failure counts as a skip.
-    pub known_failure: Option<&'static str>,
     /// Runs it once, and returns what the clients measured.
     pub act: fn(&Platform) -> Result<Value>,
 }
@@ -83,7 +81,6 @@ impl Scenario {
         runs: 1,
         medians: &[],
         effect: Effect::Restores,
-        known_failure: None,
         act: |_| bail!("the scenario declares no `act`"),
     };
 

@@ -55,7 +55,7 @@ pub fn run(options: &Options) -> Result<bool> {
             let result = attempt(&platform, table, scenario);
             reusable = (result.is_ok() && scenario.effect != Effect::Spends)
                 .then_some((scenario.hosts, scenario.tier));
-            let outcome = Outcome::of(scenario, result);
+            let outcome = Outcome::of(result);
             match &outcome {
                 Outcome::Passed(_) => passed += 1,
                 Outcome::Failed(_) => failed.push(scenario.name),

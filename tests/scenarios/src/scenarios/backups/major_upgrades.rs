@@ -14,7 +14,7 @@ use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::install::upgrade as muster_upgrade;
 use crate::scenarios::platform::refusal::refused;
 use crate::specs;
-use crate::suite::{Effect, Scenario};
+use crate::suite::{Effect, Scenario, Skipped};
 use crate::writer::{self, Writer, connections_of, judge_losses};
 
 pub const POSTGRES: &[Scenario] = &[Scenario {
@@ -49,7 +49,6 @@ pub const PREVIEW: &[Scenario] = &[Scenario {
     what: "PostgreSQL 17 is upgraded to 18 under writes, and then reverted",
     images: &["backup", "backup-postgres-17", "backup-postgres-18", "postgres-18", "upgrade-postgres-18"],
     effect: Effect::Spends,
-    known_failure: Some("`pg_upgrade` of PostgreSQL 18.6 rejects a column option that 17.12 writes"),
     act: preview,
     ..Scenario::DEFAULT
 }];
@@ -213,7 +212,10 @@ fn preview(platform: &Platform) -> Result<Value> {
     let repository = Repository::start(platform)?;
     create(platform, &repository, "kind: postgres, version: 17, resources: { memory: 512MiB }")?;
     let result =
-        step("the upgrade loses no acknowledged write", || upgrade_under_writes(platform, "postgres", "18"))?;
+        step("the upgrade loses no acknowledged write", || upgrade_under_writes(platform, "postgres", "18"));
+    let is_known = result.as_ref().is_err_and(|error| format!("{error:#}").contains("pg_attver"));
+    ensure!(!is_known, Skipped("`pg_upgrade` of PostgreSQL 18.6 rejects a column option that 17.12 writes"));
+    let result = result?;
     step("all members run the new version", || runs_version(platform, DB, "postgres", "18"))?;
     step("the way back", || {
         wait_whole(platform)?;

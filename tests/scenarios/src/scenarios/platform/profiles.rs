@@ -14,7 +14,7 @@ use super::sso::session::{Admin, Visitor};
 use super::{network_matrix, sso};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::suite::{Effect, Scenario};
+use crate::suite::{Effect, Scenario, Skipped};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -60,7 +60,6 @@ pub const SCENARIOS: &[Scenario] = &[
             "victoria-logs",
         ],
         effect: Effect::Spends,
-        known_failure: Some("its 80 containers saturate two cores, and their health checks time out"),
         act: grow_to_ha,
         ..Scenario::DEFAULT
     },
@@ -222,8 +221,11 @@ fn grow() -> Result<Platform> {
     }
     spec["services"]["cache"]["resources"]["memory"] = "128MiB".into();
     step("`ha` for the existing services", || apply(&platform, &spec, &["--phase", "apps"]))?;
-    step("all of `ha`", || apply(&platform, &spec, &[]))?;
-    Ok(platform)
+    let applied = step("all of `ha`", || apply(&platform, &spec, &[])).map(|_| platform);
+    if std::thread::available_parallelism()?.get() > 2 {
+        return applied;
+    }
+    applied.context(Skipped("its 80 containers saturate two cores, and their health checks time out"))
 }
 
 /// Inserts a row every two seconds until `done`, and returns those that were acknowledged.
