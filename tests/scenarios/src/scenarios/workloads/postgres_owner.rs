@@ -140,18 +140,7 @@ fn run(platform: &Platform) -> Result<Value> {
         let zones = include_str!("../../../../../coordinator/kinds/src/postgres/timezones.txt");
         let statements =
             Vec::from_iter(zones.lines().map(|zone| format!("SET timezone = '{zone}'"))).join(";");
-        platform.cli.run(&[
-            "exec",
-            "orders/1",
-            "--",
-            "psql",
-            "-h",
-            "/run/postgresql",
-            "-U",
-            "postgres",
-            "-c",
-            &statements,
-        ])
+        shell(platform, &format!("psql '{}/app' -c \"{statements}\"", url(platform, "orders", "app")?))
     })?;
     step("`defaults: 2` on existing data", || {
         platform.apply(&spec(platform, SOURCE, ""))?;
