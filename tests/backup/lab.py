@@ -26,10 +26,18 @@ def docker(*arguments, check=True, text=None):
     return done.stdout if check else done
 
 
+# Below the ephemeral range, from which an outgoing connection could take a port before its server listens.
+PORTS = iter(range(20_000, 32_768))
+
+
 def free_port():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]
+    for port in PORTS:
+        try:
+            socket.create_server(("127.0.0.1", port)).close()
+        except OSError:
+            continue
+        return port
+    raise AssertionError("no free port")
 
 
 def wait(what, check, seconds=120):
