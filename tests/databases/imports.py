@@ -65,6 +65,8 @@ def refusals():
         wait("a warning", is_reported_as_stopped, 60, 1)
         for _ in range(2):
             step("abort db")
+        step("finish db", code=1, says="no such import")
+        assert PASSWORD not in lab.superuser("db", "TABLE muster.imports")
         assert not source.slots() and not staging_size() and not source.sql(f"SELECT to_regnamespace('{name}')")
         wait("the end of the warning", lambda: not is_reported_as_stopped(), 60, 1)
 

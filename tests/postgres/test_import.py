@@ -25,3 +25,22 @@ class Format(unittest.TestCase):
         with self.assertRaises(record.Refused) as caught:
             record.decode({**self.stored, "format": 2, "added": True})
         self.assertEqual(caught.exception.json["code"], "import-newer-format")
+
+
+class Selection(unittest.TestCase):
+    def select(self, database=None, **phases):
+        jobs = {name: record.decode({**Format.stored, "database": name, "phase": phase}) for name, phase in phases.items()}
+        job = record.select(jobs, database)
+        return job and job.database
+
+    def test_the_import_in_progress_is_the_default(self):
+        self.assertEqual(self.select(shop="done", blog="following", wiki="aborted"), "blog")
+
+    def test_an_aborted_import_is_not_selected(self):
+        self.assertIsNone(self.select(blog="aborted"))
+        self.assertIsNone(self.select("blog", shop="done", blog="aborted"))
+
+    def test_a_finished_import_does_not_replace_an_aborted_one(self):
+        self.assertEqual(self.select(shop="done"), "shop")
+        with self.assertRaises(record.Refused):
+            self.select(shop="done", blog="aborted")

@@ -7,7 +7,7 @@ import time
 
 from . import catalog, cutover, record, teardown, transfer
 from .check import check, owner_of
-from .record import ABORTING, COPYING, DONE, FOLLOWING, Import
+from .record import ABORTED, ABORTING, COPYING, DONE, FOLLOWING, Import
 from .session import (
     Connection,
     Json,
@@ -66,13 +66,9 @@ def _conninfo(request: Json) -> str:
 
 
 def _select(control: Connection, request: Json) -> Import:
-    jobs = [job for job in record.load(control).values() if request.get("database") in (None, job.database)]
-    jobs = [job for job in jobs if job.phase != DONE] or jobs
-    if not jobs:
-        raise Refused("not-found", "the service has no such import", "run `muster import postgres start` with --from")
-    if len(jobs) > 1:
-        raise Refused("invalid", f"the service has imports into {catalog.listed([job.database for job in jobs])}", "choose one with --database")
-    return jobs[0]
+    if job := record.select(record.load(control), request.get("database")):
+        return job
+    raise Refused("not-found", "the service has no such import", "run `muster import postgres start` with --from")
 
 
 def run_check(control: Connection, request: Json) -> Json:
@@ -87,7 +83,7 @@ def prepare(control: Connection, request: Json) -> Json:
     else:
         conninfo, database = _conninfo(request), request["database"]
         job = Import(database, owner_of(control, database), f"muster_import_{secrets.token_hex(4)}", conninfo, request["jobs"], total_bytes=request["total_bytes"])
-        if (present := record.load(control).get(database)) and present.phase != DONE:
+        if (present := record.load(control).get(database)) and present.phase not in record.ENDED:
             if present.conninfo != conninfo:
                 raise Refused("import-exists", f"an import into {database} from another source exists", "omit --from to continue it, or run `abort`")
             job = present
@@ -188,9 +184,8 @@ def finish(control: Connection, request: Json) -> Json:
 
 
 def abort(control: Connection, request: Json) -> Json:
-    if not any(request.get("database") in (None, database) for database in record.load(control)):
-        return {"phase": "aborted"}
-    job = _select(control, request)
+    if not (job := record.select(record.load(control), request.get("database"))):
+        return {"phase": ABORTED}
     if job.phase == COPYING:
         control.execute("SELECT pg_terminate_backend(%s, 5000)", (record.holder(control, job.database),))
     record.lock(control, job.database)
@@ -206,8 +201,9 @@ def abort(control: Connection, request: Json) -> Json:
     if not request.get("source_gone"):
         with job.source() as source:
             teardown.at_source(source, job)
-    control.execute("DELETE FROM muster.imports WHERE database = %s", (job.database,))
-    return {"database": job.database, "name": job.name, "phase": "aborted"}
+    job.phase, job.conninfo, job.schema = ABORTED, "", {}
+    job.save(control)
+    return {"database": job.database, "name": job.name, "phase": ABORTED}
 
 
 COMMANDS = {"check": run_check, "prepare": prepare, "follow": follow, "status": status, "finish": finish, "abort": abort}

@@ -3,9 +3,13 @@
 import json
 from dataclasses import asdict, dataclass, field
 
+from .catalog import listed
 from .session import Connection, Json, Refused, connect, psycopg, value
 
 COPYING, FOLLOWING, SWITCHING, DONE, ABORTING = "copying", "following", "switching", "done", "aborting"
+# The row of an aborted import is kept, so that a later step does not select an earlier import instead.
+ABORTED = "aborted"
+ENDED = (DONE, ABORTED)
 FORMAT = 1
 # The first key of the advisory locks. The primary's monitoring query looks for it too.
 LOCKS = 7237129
@@ -46,6 +50,17 @@ def decode(state: Json) -> Import:
     if state["format"] != FORMAT:
         raise Refused("import-newer-format", f"the import into {state['database']} was started by a newer version of Muster", "use that version's CLI")
     return Import(**state)
+
+
+def select(jobs: dict[str, Import], database: str | None) -> Import | None:
+    """Without a database, the only import in progress, or else the only one that the service has had."""
+    found = [job for job in jobs.values() if database in (None, job.database)]
+    found = [job for job in found if job.phase not in ENDED] or found
+    if all(job.phase == ABORTED for job in found):
+        return None
+    if len(found) > 1:
+        raise Refused("invalid", f"the service has imports into {listed([job.database for job in found])}", "choose one with --database")
+    return found[0]
 
 
 def holder(control: Connection, database: str) -> int | None:
