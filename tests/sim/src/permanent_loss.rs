@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use muster_core::facts::brake;
+use muster_core::facts::mass_failure_hold;
 use muster_core::reconcile::replace_refusal;
 use muster_core::state::command::{CommandKind, Verb};
 use muster_core::state::{OperationKind, Phase};
@@ -237,7 +237,7 @@ pub fn handle_lost_hosts(world: &mut World) {
     if gone.is_empty() {
         return;
     }
-    if brake(&world.state).is_some() {
+    if mass_failure_hold(&world.state).is_some() {
         world.enter(CommandKind::ReleaseBrake);
     }
     answer(world);

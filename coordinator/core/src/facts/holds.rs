@@ -7,7 +7,7 @@ use muster_model::observed::Impairment;
 use muster_model::plan::OUTAGE_WAIT;
 use muster_model::time::{Millis, Timestamp};
 
-use super::brake;
+use super::mass_failure_hold;
 use crate::state::State;
 
 /// A fault that load causes follows the primary, so further failovers for the same fault do not help.
@@ -44,7 +44,7 @@ pub fn failover_limits(state: &State, name: &Name, now: Timestamp) -> Vec<(Impai
 /// Whether there is a hold that an operator can release.
 #[must_use]
 pub fn any(state: &State, now: Timestamp) -> bool {
-    brake(state).is_some()
+    mass_failure_hold(state).is_some()
         || state.hosts.keys().any(|host| is_awaited(state, host, now))
         || state.services.keys().any(|name| !failover_limits(state, name, now).is_empty())
 }

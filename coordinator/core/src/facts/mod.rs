@@ -41,7 +41,7 @@ use muster_model::time::{Millis, Timestamp};
 use muster_model::view::Scheduling;
 
 /// Window in which several hosts going down count as one event.
-const BRAKE_WINDOW: Millis = Millis::seconds(60);
+const MASS_FAILURE_WINDOW: Millis = Millis::seconds(60);
 
 /// `None` if this version does not know the service's kind, as after a downgrade.
 #[must_use]
@@ -236,7 +236,7 @@ pub fn has_secrets(state: &State, name: &Name) -> bool {
 
 /// The reason for the mass-failure hold, if it is active. After many hosts fail together, nothing is retired or replaced.
 #[must_use]
-pub fn brake(state: &State) -> Option<String> {
+pub fn mass_failure_hold(state: &State) -> Option<String> {
     let allowed = (state.hosts.len() / 3).max(1);
     let mut down: Vec<Timestamp> = state
         .hosts
@@ -246,8 +246,9 @@ pub fn brake(state: &State) -> Option<String> {
         .filter(|since| state.brake_released.is_none_or(|released| *since > released))
         .collect();
     down.sort();
-    let together =
-        |first: &Timestamp| down.iter().filter(|t| **t >= *first && t.since(*first) <= BRAKE_WINDOW).count();
+    let together = |first: &Timestamp| {
+        down.iter().filter(|t| **t >= *first && t.since(*first) <= MASS_FAILURE_WINDOW).count()
+    };
     let most = down.iter().map(together).max().unwrap_or(0);
     (most > allowed).then(|| {
         format!(

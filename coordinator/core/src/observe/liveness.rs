@@ -13,7 +13,7 @@ use muster_model::view;
 use super::impairment::Probation;
 use super::soundness::{Evidence, History, Witness};
 use super::symptom::{Symptom, Vitals};
-use crate::facts::{brake, impaired};
+use crate::facts::{impaired, mass_failure_hold};
 use crate::state::command::{Command, CommandKind};
 use crate::state::format::{FORMAT_4, FORMAT_5};
 use crate::state::{Host, Liveness, Member, Silence, State};
@@ -99,7 +99,7 @@ impl Outages {
         let last = later.values().max()?;
         let mut corrected = state.clone();
         // To a restarted coordinator, separate failures look simultaneous. That must not trigger the mass-failure hold.
-        if brake(state).is_none() {
+        if mass_failure_hold(state).is_none() {
             corrected.brake_released = corrected.brake_released.max(Some(*last));
         }
         for (id, host) in &mut corrected.hosts {

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::apply::apply;
 use crate::facts::copies::is_owner;
 use crate::facts::survivability;
-use crate::facts::{brake, kind_of, layout_of, needed_secrets, placed_layout, policy_of};
+use crate::facts::{kind_of, layout_of, mass_failure_hold, needed_secrets, placed_layout, policy_of};
 use crate::kind::{Kind, SecretNeed, rotate};
 use crate::model::program::kind_name;
 use crate::placement::ports;
@@ -412,7 +412,7 @@ fn placement(
         let Some(Err(why)) = empty.map(|slot| choose(after, name, &layout, slot)) else {
             // A host is available, but the kind adds members one at a time.
             let rest = wanted - placed(after);
-            let when = match brake(after) {
+            let when = match mass_failure_hold(after) {
                 Some(why) => format!("not now: {why}"),
                 None => "one at a time, each when the others are ready".to_owned(),
             };

@@ -4,7 +4,7 @@ use muster_model::ids::{HostId, Name, Slot};
 use muster_model::time::Timestamp;
 use muster_model::view::{EventView, ExplainSection, ExplainView, HostMember};
 
-use crate::facts::{brake, kind_of, per_host, placed_layout, service_facts};
+use crate::facts::{kind_of, mass_failure_hold, per_host, placed_layout, service_facts};
 use crate::kind::{Layout, MemberFacts, ServiceFacts, UpdateStep, why_not_ready};
 use crate::placement::scheduler;
 use crate::reconcile::{maintenance_waits, may_start, replace_refusal, rests, surplus_status};
@@ -92,7 +92,7 @@ pub fn host(state: &State, id: &HostId, now: Timestamp) -> Option<ExplainView> {
         format!("{up} for {}", now.since(row.since)),
         format!("scheduling: {}", format!("{:?}", row.scheduling).to_lowercase()),
     ];
-    lines.extend(brake(state));
+    lines.extend(mass_failure_hold(state));
     lines.extend(row.conditions.iter().map(|c| format!("{}: {}", c.code, c.text)));
     section(&mut sections, "Host", lines);
     let maintenance = if row.is_in_maintenance() { prepared(state, id, now) } else { Vec::new() };

@@ -6,7 +6,7 @@ use muster_model::view::labels::size;
 use muster_model::view::{LossView, StandbyView};
 
 use crate::facts::copies::{Group, is_usable};
-use crate::facts::{brake, policy_of};
+use crate::facts::{mass_failure_hold, policy_of};
 use crate::reconcile::copy_target;
 use crate::state::State;
 
@@ -74,7 +74,7 @@ pub fn notices(state: &State, now: Timestamp) -> Vec<String> {
         let why = match group.is_armed(host.lost_at.unwrap_or(now)) {
             _ if host.is_up() => "a volume is lost".to_owned(),
             _ if host.lost_at.is_none() && host.impaired.is_none() => return None,
-            armed => armed.err().map(|why| why.to_string()).or_else(|| brake(state))?,
+            armed => armed.err().map(|why| why.to_string()).or_else(|| mass_failure_hold(state))?,
         };
         Some(format!(
             "{slot} does not fail over automatically: {why}; to start from the copy of {} ago, make sure that it is not \
@@ -105,7 +105,7 @@ pub fn adjust(loss: &mut LossView, after: &State, hosts: &[HostId], has_quorum: 
         };
         loss.may_lose = format!("the changes to its volumes of the last {}", now.since(as_of));
         match group.is_armed(now) {
-            _ if !has_quorum || brake(after).is_some() => {
+            _ if !has_quorum || mass_failure_hold(after).is_some() => {
                 "its standby cannot take over after so many failures".clone_into(&mut loss.why);
             }
             Ok(()) if loss.copies > 0 => {

@@ -17,7 +17,8 @@ use crate::facts::secrets::not_set;
 use crate::facts::settings;
 use crate::facts::survivability::promises;
 use crate::facts::{
-    brake, child_peers, kind_of, needed_secrets, peers_of, placed_layout, policy_of, restore, service_facts,
+    child_peers, kind_of, mass_failure_hold, needed_secrets, peers_of, placed_layout, policy_of, restore,
+    service_facts,
 };
 use crate::kind::{Endpoint, ServiceFacts};
 use crate::placement::scheduler::choose;
@@ -398,7 +399,7 @@ fn condition(
 /// Things an operator should know, the most serious first.
 fn notices(state: &State, local: &Local) -> Vec<String> {
     let mut notices = Vec::new();
-    notices.extend(brake(state));
+    notices.extend(mass_failure_hold(state));
     notices.extend(super::holds::notices(state, local.now));
     for host in state.hosts.values() {
         let Some(found) = &host.inventory else { continue };

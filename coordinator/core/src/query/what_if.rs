@@ -6,7 +6,7 @@ use muster_model::time::Timestamp;
 use muster_model::view::{CoordinatorView, LossView, WhatIfView};
 
 use crate::facts::survivability;
-use crate::facts::{brake, kind_of, layout_of, policy_of, service_facts};
+use crate::facts::{kind_of, layout_of, mass_failure_hold, policy_of, service_facts};
 use crate::images::holders::HostImage;
 use crate::kind::{MemberFacts, REPLACE_DATA_AFTER};
 use crate::placement::scheduler::choose;
@@ -184,7 +184,7 @@ fn repair(after: &State, name: &Name, row: &Service, hosts: &[HostId], needs_con
     if lost.is_empty() {
         return String::new();
     }
-    if brake(after).is_some() {
+    if mass_failure_hold(after).is_some() {
         return "when the hosts return, or after `muster host release-hold`".to_owned();
     }
     let room =

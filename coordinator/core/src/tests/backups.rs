@@ -165,9 +165,11 @@ fn the_order_follows_the_primary_under_a_new_number() {
     let mut world = unverified(DB, &database());
     let first = world.start_backup(DB, OrderState::Running);
     let others = world.state.members_of(&name(DB)).into_values().map(|(id, _)| id);
-    let heir: MemberId = others.filter(|id| Some(*id) != first.runner.subject).min().unwrap();
-    world.leaders.insert(name(DB), heir);
-    world.run_until("it moves", |state| run(state, DB).is_some_and(|run| run.runner.subject == Some(heir)));
+    let candidate: MemberId = others.filter(|id| Some(*id) != first.runner.subject).min().unwrap();
+    world.leaders.insert(name(DB), candidate);
+    world.run_until("it moves", |state| {
+        run(state, DB).is_some_and(|run| run.runner.subject == Some(candidate))
+    });
     let second = run(&world.state, DB).unwrap().number;
     world.finish_backup(DB);
     assert!(second > first.number && row(&world.state, DB).failure().is_none());

@@ -4,7 +4,7 @@ use muster_model::plan::FENCING;
 use muster_model::view;
 
 use super::*;
-use crate::facts::brake;
+use crate::facts::mass_failure_hold;
 use crate::observe::liveness::{Outages, Tracker};
 use crate::state::Silence;
 use crate::state::format::PINS_FORMAT;
@@ -173,14 +173,14 @@ fn outage_duration_is_measured_across_leader_changes() {
 }
 
 #[test]
-fn a_coordinator_that_was_started_later_brakes_for_hosts_that_went_together_only() {
-    let brakes = |apart: u64| {
+fn a_later_coordinator_holds_replacements_only_for_hosts_that_failed_together() {
+    let is_held = |apart: u64| {
         let mut world = World::new(4);
         world.down(1);
         world.now = world.now.after(Millis::seconds(apart));
         world.down(2);
         let began = (world.now.after(Millis::seconds(3_600)), Millis(0));
-        brake(&Outages::default().corrected(&world.state, began).unwrap()).is_some()
+        mass_failure_hold(&Outages::default().corrected(&world.state, began).unwrap()).is_some()
     };
-    assert_eq!([30, 3_600].map(brakes), [true, false]);
+    assert_eq!([30, 3_600].map(is_held), [true, false]);
 }

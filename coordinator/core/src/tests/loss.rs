@@ -1,7 +1,7 @@
 //! Lost hosts: what is replaced, what waits, and the mass-failure hold.
 
 use super::*;
-use crate::facts::brake;
+use crate::facts::mass_failure_hold;
 use crate::query::host_removal;
 use crate::state::{OperationKind, Phase};
 
@@ -128,13 +128,13 @@ fn the_mass_failure_hold_lasts_until_hosts_return_or_it_is_released() {
     world.down(1);
     world.now = world.now.after(Millis::seconds(10));
     world.down(2);
-    assert!(brake(&world.state).is_some());
+    assert!(mass_failure_hold(&world.state).is_some());
     let before = world.state.members.clone();
     world.run_for(Millis::seconds(120));
     let placed: Vec<_> = world.state.members.keys().collect();
     assert_eq!(placed, before.keys().collect::<Vec<_>>());
     world.must(CommandKind::ReleaseBrake);
-    assert!(brake(&world.state).is_none());
+    assert!(mass_failure_hold(&world.state).is_none());
     world.run_until("replaced", |s| {
         s.members_of(&name("web")).values().all(|(_, m)| m.host != host_id(1) && m.host != host_id(2))
     });
@@ -146,7 +146,7 @@ fn separate_host_failures_do_not_trigger_the_mass_failure_hold() {
     world.down(1);
     world.now = world.now.after(Millis::seconds(120));
     world.down(2);
-    assert!(brake(&world.state).is_none());
+    assert!(mass_failure_hold(&world.state).is_none());
 }
 
 fn host_of(world: &World, slot: u32) -> HostId {

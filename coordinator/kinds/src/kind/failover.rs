@@ -29,7 +29,7 @@ pub trait Failover: Sync {
     }
 
     /// The slot that takes over in a switchover from `slot`; `None` for the best candidate.
-    fn heir(&self, _service: &ServiceFacts<'_>, _slot: u32) -> Option<u32> {
+    fn switchover_candidate(&self, _service: &ServiceFacts<'_>, _slot: u32) -> Option<u32> {
         None
     }
 
@@ -66,9 +66,9 @@ impl dyn Kind + '_ {
         self.failover().map_or_else(|| self.leader(service) == Some(slot), |it| it.leads(service, slot))
     }
 
-    /// See [`Failover::heir`].
-    pub fn heir(&self, service: &ServiceFacts<'_>, slot: u32) -> Option<u32> {
-        self.failover()?.heir(service, slot)
+    /// See [`Failover::switchover_candidate`].
+    pub fn switchover_candidate(&self, service: &ServiceFacts<'_>, slot: u32) -> Option<u32> {
+        self.failover()?.switchover_candidate(service, slot)
     }
 
     /// See [`Failover::role_moves`].

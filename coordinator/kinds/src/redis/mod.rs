@@ -364,7 +364,7 @@ impl Failover for Redis {
         decide::leads(service, Settings::of(service.spec), slot)
     }
 
-    fn heir(&self, service: &ServiceFacts<'_>, slot: u32) -> Option<u32> {
+    fn switchover_candidate(&self, service: &ServiceFacts<'_>, slot: u32) -> Option<u32> {
         decide::candidate(service, Settings::of(service.spec), slot)
     }
 

@@ -119,20 +119,20 @@ fn nothing_is_carried_over_a_restart_or_silence() {
     let silent = Redis.carry_over(&primary(&json!({})), refusing("connection refused"));
     assert_eq!(Pair::of(silent, replica(&json!({}))).due(0).as_deref(), Some("promote"));
     let busy_replica = Pair::of(primary(&json!({})), Redis.carry_over(&replica(&json!({})), refusing(BUSY)));
-    assert_eq!(Redis.heir(&busy_replica.after(0), 1), None);
+    assert_eq!(Redis.switchover_candidate(&busy_replica.after(0), 1), None);
 }
 
 #[test]
 fn a_replica_is_in_sync_only_if_its_primary_confirms_it() {
     let listed = |line: &str| Pair::of(primary(&json!({ "slave0": line })), replica(&json!({})));
     assert_eq!(listed(IN_SYNC).health(0), (HealthWord::Healthy, Vec::new()));
-    assert_eq!(Redis.heir(&listed(IN_SYNC).after(0), 1), Some(2));
+    assert_eq!(Redis.switchover_candidate(&listed(IN_SYNC).after(0), 1), Some(2));
     for (from, to) in [("lag=0", "lag=11"), ("99999000", "5"), ("online", "wait_bgsave"), ("10.2,", "10.22,")]
     {
         let pair = listed(&IN_SYNC.replace(from, to));
         let reasons = vec![reason::single_copy(), reason::replica_unconfirmed("cache/2 on host-2")];
         assert_eq!(pair.health(0), (HealthWord::Critical, reasons), "{to}");
-        assert_eq!(Redis.heir(&pair.after(0), 1), None, "{to}");
+        assert_eq!(Redis.switchover_candidate(&pair.after(0), 1), None, "{to}");
     }
 }
 

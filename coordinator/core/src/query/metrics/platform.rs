@@ -1,7 +1,7 @@
 //! The series of hosts and operations.
 
 use super::Samples;
-use crate::facts::brake;
+use crate::facts::mass_failure_hold;
 use crate::state::State;
 
 pub fn add(samples: &mut Samples, state: &State) {
@@ -30,7 +30,11 @@ pub fn add(samples: &mut Samples, state: &State) {
     }
     let open = state.operations.iter().filter(|(_, operation)| operation.outcome.is_none());
     let mut all = samples.with(&[]);
-    all.flag("muster_replacements_held", "Whether the mass-failure hold is active.", brake(state).is_some());
+    all.flag(
+        "muster_replacements_held",
+        "Whether the mass-failure hold is active.",
+        mass_failure_hold(state).is_some(),
+    );
     all.count("muster_operations_running", "Operations that have not ended.", open.clone().count());
     for (id, operation) in open {
         let Some(needs) = &operation.needs_operator else { continue };

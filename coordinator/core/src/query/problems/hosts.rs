@@ -6,7 +6,7 @@ use muster_model::ids::Name;
 use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL, TRIAL_FAILED};
 use muster_model::view::{PlatformView, ProblemType, ProblemView};
 
-use crate::facts::brake;
+use crate::facts::mass_failure_hold;
 use crate::state::{Host, State};
 
 /// The id of a host's outage, whatever its type.
@@ -29,7 +29,7 @@ pub fn lost_by<'a>(state: &'a State, root: &Name) -> Option<&'a Host> {
 }
 
 pub fn all(state: &State, view: &PlatformView) -> Vec<ProblemView> {
-    let hold = brake(state);
+    let hold = mass_failure_hold(state);
     let mut problems: Vec<_> =
         state.hosts.values().filter(|host| has_failed(host)).map(|host| outage(host, hold.clone())).collect();
     problems.extend(state.hosts.values().filter_map(full_disk));

@@ -15,7 +15,7 @@ use muster_model::plan::CopyStage;
 use muster_model::time::Timestamp;
 
 use crate::facts::copies::{Group, is_owner, is_usable};
-use crate::facts::{brake, fences, holds, impaired, policy_of};
+use crate::facts::{fences, holds, impaired, mass_failure_hold, policy_of};
 use crate::state::command::{Act, Command, CommandKind};
 use crate::state::format::FORMAT_5;
 use crate::state::{CopyLease, Member, OperationKind, State, VolumeCopy};
@@ -157,7 +157,7 @@ fn is_lost(state: &State, group: &Group<'_>, now: Timestamp) -> bool {
         .impaired
         .as_ref()
         .map_or(host.lost_at, |_| Some(now.after(state.spec()?.detection.down_after())));
-    let is_held = brake(state).is_some() || holds::is_awaited(state, group.host, now);
+    let is_held = mass_failure_hold(state).is_some() || holds::is_awaited(state, group.host, now);
     may_move && !is_held && lost_at.is_some_and(|at| group.is_armed(at).is_ok())
 }
 

@@ -8,7 +8,7 @@ use muster_model::view::Scheduling;
 
 use super::reason;
 use crate::facts::copies::Group;
-use crate::facts::{brake, jobs, kind_of, layout_of, policy_of, service_facts};
+use crate::facts::{jobs, kind_of, layout_of, mass_failure_hold, policy_of, service_facts};
 use crate::kind::{MemberFacts, ServiceFacts};
 use crate::placement::scheduler::choose;
 use crate::reconcile::operations::replace;
@@ -21,7 +21,7 @@ const PAUSE: Millis = Millis::seconds(600);
 
 /// At most one command per service group that no operation has locked.
 pub fn drain(state: &State, now: Timestamp) -> Vec<Command> {
-    if brake(state).is_some() {
+    if mass_failure_hold(state).is_some() {
         return Vec::new();
     }
     let roots = state.services.iter().filter(|(_, s)| s.parent.is_none() && s.internal.is_none());
@@ -77,8 +77,8 @@ pub fn role(state: &State, name: &Name, slot: u32, now: Timestamp) -> Option<Ope
         let fits = facts.members.iter().filter(|m| m.slot == slot || urgency(m) < limit);
         let facts = ServiceFacts { members: fits.cloned().collect(), ..facts.clone() };
         let others = facts.members.iter().map(|m| m.slot).filter(|to| !several && *to != slot);
-        let mut heirs = kind.heir(&facts, slot).into_iter().chain(others);
-        heirs.find(|to| kind.switchover(&facts, Some(*to)).is_ok())
+        let mut candidates = kind.switchover_candidate(&facts, slot).into_iter().chain(others);
+        candidates.find(|to| kind.switchover(&facts, Some(*to)).is_ok())
     })?;
     Some(OperationKind::Switchover { to: Some(to) })
 }

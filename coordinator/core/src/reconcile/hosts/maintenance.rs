@@ -9,7 +9,7 @@ use muster_model::view::CoordinatorView;
 use super::drain;
 use crate::facts::copies::Group;
 use crate::facts::survivability;
-use crate::facts::{brake, jobs, kind_of, layout_of, prerequisites, service_facts};
+use crate::facts::{jobs, kind_of, layout_of, mass_failure_hold, prerequisites, service_facts};
 use crate::kind::{Kind, MemberFacts, ServiceFacts};
 use crate::reconcile::members::traffic;
 use crate::reconcile::reason::stop_guard_failed;
@@ -23,7 +23,7 @@ pub fn maintenance(state: &State, now: Timestamp) -> Vec<Command> {
 }
 
 fn prepare(state: &State, id: &HostId, host: &Host, now: Timestamp) -> Vec<Command> {
-    if brake(state).is_some() {
+    if mass_failure_hold(state).is_some() {
         return Vec::new();
     }
     let here = services_on(state, id);
@@ -110,7 +110,7 @@ pub fn waits(state: &State, id: &HostId, outage: bool, now: Timestamp) -> Vec<St
 pub fn is_prepared(state: &State, id: &HostId, now: Timestamp) -> bool {
     let host = state.hosts.get(id).filter(|host| host.is_in_maintenance() && host.works());
     host.is_some_and(|host| {
-        brake(state).is_none() && obstacles(state, id, host.outage_accepted, now).is_empty()
+        mass_failure_hold(state).is_none() && obstacles(state, id, host.outage_accepted, now).is_empty()
     })
 }
 

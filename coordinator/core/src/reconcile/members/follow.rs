@@ -4,7 +4,7 @@
 use muster_model::ids::Name;
 use muster_model::view::Scheduling;
 
-use crate::facts::{brake, has_secrets, layout_of, policy_of};
+use crate::facts::{has_secrets, layout_of, mass_failure_hold, policy_of};
 use crate::kind::Affinity;
 use crate::placement::scheduler::{beside, choose};
 use crate::placement::shared_volumes::{absent_owner, mounts_retired, owners};
@@ -15,7 +15,7 @@ use crate::state::{Member, Service, State};
 /// At most one command per service. It does not wait for operations: the replacement of an application may be waiting
 /// for its job.
 pub fn follow(state: &State) -> Vec<Command> {
-    if brake(state).is_some() {
+    if mass_failure_hold(state).is_some() {
         return Vec::new();
     }
     let wanted = state.services.iter().filter(|(_, service)| service.removing.is_none());

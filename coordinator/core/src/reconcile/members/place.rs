@@ -4,7 +4,7 @@ use muster_model::ids::{LogIndex, Name};
 use muster_model::time::Timestamp;
 
 use crate::apply::apply;
-use crate::facts::{brake, kind_of, placed_layout, policy_of, service_facts, slot_is_clear};
+use crate::facts::{kind_of, mass_failure_hold, placed_layout, policy_of, service_facts, slot_is_clear};
 use crate::placement::scheduler::choose;
 use crate::state::State;
 use crate::state::command::{Act, Command, CommandKind, LogMeta};
@@ -23,7 +23,7 @@ pub fn filled(state: &State, now: Timestamp) -> Option<State> {
 }
 
 fn fill_all(state: &State, now: Timestamp) -> (Vec<Command>, Option<State>) {
-    if brake(state).is_some() {
+    if mass_failure_hold(state).is_some() {
         return (Vec::new(), None);
     }
     let mut copy: Option<State> = None;

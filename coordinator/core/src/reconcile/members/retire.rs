@@ -9,7 +9,9 @@ use super::place::{fill, filled};
 use super::reason;
 use crate::apply::apply;
 use crate::facts::backends::is_routed;
-use crate::facts::{brake, jobs, kind_of, layout_of, placed_layout, prerequisites, restore, service_facts};
+use crate::facts::{
+    jobs, kind_of, layout_of, mass_failure_hold, placed_layout, prerequisites, restore, service_facts,
+};
 use crate::kind::{Affinity, Layout, MemberFacts, REPLACE_DATA_AFTER};
 use crate::model::program;
 use crate::placement::scheduler::{beside, choose};
@@ -33,7 +35,7 @@ pub fn retire(state: &State, now: Timestamp) -> Vec<Command> {
     let mut commands = Vec::new();
     let mut capacity = Capacity::default();
     for (name, service) in &state.services {
-        let is_idle = brake(state).is_none() && state.holder(name).is_none();
+        let is_idle = mass_failure_hold(state).is_none() && state.holder(name).is_none();
         if service.removing.is_none()
             && is_idle
             && let Some(switch) = surplus_switchover(state, name, service, now)
@@ -44,7 +46,7 @@ pub fn retire(state: &State, now: Timestamp) -> Vec<Command> {
         let acts = match service.removing {
             Some(removal) => removed(state, name, service, removal.destroy),
             None if jobs::policy(service).is_some() => Vec::new(),
-            None if brake(state).is_some() => Vec::new(),
+            None if mass_failure_hold(state).is_some() => Vec::new(),
             None if !is_idle => {
                 let is_free = |id, row: &Member| !is_deferred(state, service, id, row);
                 let act = lost(state, name, service, now, &mut capacity, is_free);
@@ -113,7 +115,7 @@ pub fn lost_with_data<'a>(
         let waits = |id, row: &Member| {
             is_deferred(state, service, id, row)
                 && !is_stopped_by(state, name, operation)
-                && brake(state).is_none()
+                && mass_failure_hold(state).is_none()
         };
         Some((name, lost(state, name, service, now, &mut Capacity::default(), waits)?))
     })
@@ -258,9 +260,10 @@ fn surplus_switchover(state: &State, name: &Name, service: &Service, now: Timest
     let wanted = layout_of(name, service)?.indexes();
     let others = if several { Vec::new() } else { wanted.clone() };
     // Skip surplus candidates: promoting one gains nothing, and can leave a migrating Redis hash slot without an owner.
-    let mut candidates = kind.heir(&facts, slot).into_iter().chain(others).filter(|to| wanted.contains(to));
-    let heir = candidates.find(|to| kind.switchover(&facts, Some(*to)).is_ok())?;
-    let kind = OperationKind::Switchover { to: Some(heir) };
+    let mut candidates =
+        kind.switchover_candidate(&facts, slot).into_iter().chain(others).filter(|to| wanted.contains(to));
+    let candidate = candidates.find(|to| kind.switchover(&facts, Some(*to)).is_ok())?;
+    let kind = OperationKind::Switchover { to: Some(candidate) };
     // An immediate retry would lock the service again as soon as an operator cancels the switchover.
     if failed_recently(state, name, &kind, now) {
         return None;

@@ -13,7 +13,7 @@ use super::reason;
 use super::render::is_current;
 use crate::facts::backends::{is_routed, may_receive, serves};
 use crate::facts::entry::EntryPoint;
-use crate::facts::{brake, kind_of, placed_layout, prerequisites, service_facts};
+use crate::facts::{kind_of, mass_failure_hold, placed_layout, prerequisites, service_facts};
 use crate::kinds::gateway::has_loaded;
 use crate::kinds::gateway::routes::is_gateway;
 use crate::placement::scheduler::choose;
@@ -143,7 +143,7 @@ fn purpose(
         return (is_replaced || is_surplus || service.stopped).then_some(Purpose::Replaced);
     }
     if is_surplus
-        && brake(state).is_none()
+        && mass_failure_hold(state).is_none()
         && (prerequisites::is_dormant(state, name)
             || kind.may_retire(&service_facts(state, name, now)?, id).is_ok())
     {

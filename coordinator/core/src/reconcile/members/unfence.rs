@@ -4,7 +4,7 @@ use muster_model::ids::{MemberId, Name};
 use muster_model::time::Timestamp;
 
 use super::retire::is_lost;
-use crate::facts::brake;
+use crate::facts::mass_failure_hold;
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
 use crate::state::{Member, OperationKind, Service, State};
@@ -35,5 +35,5 @@ fn leaves(
     }
     let up = |host| state.hosts.get(host).is_some_and(|host| host.is_up());
     let others_up = state.members_of(name).values().all(|(other, row)| *other == id || up(&row.host));
-    others_up && brake(state).is_none() && is_lost(state, name, service, member, now).is_ok()
+    others_up && mass_failure_hold(state).is_none() && is_lost(state, name, service, member, now).is_ok()
 }

@@ -288,11 +288,11 @@ fn demote_blocked_primary(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn 
     }
     let blocked: Vec<_> = blocked_members(turn.state, facts).collect();
     let [leader] = blocked[..] else { return None };
-    let heir = kind.heir(facts, leader.slot);
-    if !kind.leads(facts, leader.slot) || kind.switchover(facts, heir).is_err() {
+    let candidate = kind.switchover_candidate(facts, leader.slot);
+    if !kind.leads(facts, leader.slot) || kind.switchover(facts, candidate).is_err() {
         return None;
     }
-    switchover::begin(turn, facts, kind, heir)
+    switchover::begin(turn, facts, kind, candidate)
 }
 
 /// Members with an outstanding stop that their agent refuses because the stop guard fails.
@@ -593,7 +593,7 @@ fn refused(
     guard: &str,
 ) -> Option<Advance> {
     if kind.leads(facts, row.slot) {
-        return switchover::begin(turn, facts, kind, kind.heir(facts, row.slot));
+        return switchover::begin(turn, facts, kind, kind.switchover_candidate(facts, row.slot));
     }
     let why = stop_guard_failed(format!("{}/{}", facts.name, row.slot), guard);
     let updates = turn.operation.kind.is_rollout();

@@ -11,7 +11,7 @@ use muster_model::time::{Millis, Timestamp};
 use super::reason::replace as reason;
 use super::step::Turn;
 use super::{redundancy, surge, switchover};
-use crate::facts::{brake, kind_of, layout_of, prerequisites, service_facts};
+use crate::facts::{kind_of, layout_of, mass_failure_hold, prerequisites, service_facts};
 use crate::kind::parts::title;
 use crate::kind::{Kind, Layout, MemberFacts, ServiceFacts, progress, rotate};
 use crate::placement::scheduler::choose;
@@ -46,8 +46,8 @@ pub fn replace(
     }
     let span = turn.policy().deadline.0;
     if must_switch(facts, kind, old) {
-        let heir = kind.heir(facts, slot);
-        return if turn.backoff_elapsed() { switchover::begin(turn, facts, kind, heir) } else { None };
+        let candidate = kind.switchover_candidate(facts, slot);
+        return if turn.backoff_elapsed() { switchover::begin(turn, facts, kind, candidate) } else { None };
     }
     let allowed = may_replace(turn.state, facts, kind, old.member, confirm_lost);
     // Replacing a lost member uses up no redundancy, so it does not wait for the operations of other services.
@@ -225,7 +225,7 @@ fn why_empty(state: &State, name: &Name, kind: &dyn Kind, slot: u32, now: Timest
     let layout = row.map(|row| kind.layout(name, &row.spec));
     let why = layout.and_then(|layout| choose(state, name, &layout, slot).err());
     let order = || service_facts(state, name, now).and_then(|facts| kind.may_place(&facts).err());
-    brake(state)
+    mass_failure_hold(state)
         .map(|hold| reason::awaiting_host(&title, hold))
         .or_else(|| Some(reason::awaiting_host(&title, why?)))
         .or_else(|| Some(reason::placement_blocked(&title, &order()?)))
@@ -234,7 +234,8 @@ fn why_empty(state: &State, name: &Name, kind: &dyn Kind, slot: u32, now: Timest
 
 /// Whether the member is the primary and a switchover is possible. The switchover then precedes its removal.
 fn must_switch(facts: &ServiceFacts<'_>, kind: &dyn Kind, member: &MemberFacts) -> bool {
-    kind.leads(facts, member.slot) && kind.switchover(facts, kind.heir(facts, member.slot)).is_ok()
+    kind.leads(facts, member.slot)
+        && kind.switchover(facts, kind.switchover_candidate(facts, member.slot)).is_ok()
 }
 
 /// Why a request to replace this slot is refused. Checked before the operation starts.
@@ -259,7 +260,7 @@ fn may_replace(
     id: MemberId,
     confirm_lost: bool,
 ) -> Result<(), Reason> {
-    if let Some(hold) = brake(state) {
+    if let Some(hold) = mass_failure_hold(state) {
         return Err(reason::on_hold(hold));
     }
     if let Some(group) = moves::moved_group(state, id) {

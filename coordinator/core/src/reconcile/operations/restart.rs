@@ -48,9 +48,9 @@ pub fn restart(
         return turn.wait(policy.deadline.0, &why_not_ready(facts, next));
     }
     let is_stuck = is_stuck(next);
-    let heir = kind.heir(facts, next.slot);
-    if !is_stuck && leads(next.slot) && kind.switchover(facts, heir).is_ok() {
-        return if turn.backoff_elapsed() { switchover::begin(turn, facts, kind, heir) } else { None };
+    let candidate = kind.switchover_candidate(facts, next.slot);
+    if !is_stuck && leads(next.slot) && kind.switchover(facts, candidate).is_ok() {
+        return if turn.backoff_elapsed() { switchover::begin(turn, facts, kind, candidate) } else { None };
     }
     if !is_stuck && let Err(why) = kind.may_stop(facts, next.member) {
         return turn.wait(policy.deadline.0, &why);

@@ -132,9 +132,9 @@ fn write_beside_a_proxy(platform: &Platform) -> Result<()> {
     let has_proxy = |member: &MemberView| proxies.iter().any(|proxy| proxy.host == member.host);
     let name = service.name.as_str();
     if !has_proxy(&platform.leader(name)?.0) {
-        let heir =
+        let candidate =
             service.members.iter().find(|member| has_proxy(member)).context("no proxy beside a member")?;
-        platform.cli.run(&["--yes", "service", "switchover", name, "--to", &heir.slot.to_string()])?;
+        platform.cli.run(&["--yes", "service", "switchover", name, "--to", &candidate.slot.to_string()])?;
     }
     wait("a writer beside a proxy", LATEST, || {
         let (leader, _) = platform.leader(name)?;

@@ -157,14 +157,14 @@ fn victim(platform: &Platform, name: &str) -> Result<Host> {
         return Ok(host);
     }
     let service = platform.service(name)?;
-    let heir = service
+    let candidate = service
         .members
         .iter()
         .find(|m| m.role.as_deref() == Some("sync_standby") && with_lock.contains(m.host.as_str()))
         .with_context(|| format!("neither {} nor its standby shares a host with etcd", leader.slot))?;
-    platform.cli.run(&["--yes", "service", "switchover", name, "--to", &heir.slot.to_string()])?;
+    platform.cli.run(&["--yes", "service", "switchover", name, "--to", &candidate.slot.to_string()])?;
     wait_whole(platform, name, None, WHOLE)?;
-    platform.testbed.host(heir.host.as_str())
+    platform.testbed.host(candidate.host.as_str())
 }
 
 /// A short `replace_after` for tests, in seconds.

@@ -342,21 +342,23 @@ fn switchover(platform: &Platform) -> Result<Value> {
     let writer = writer(platform, "switchover")?;
     let (before, _) = master(platform)?;
     let all = members(platform)?;
-    let heir = all.iter().find(|m| shard(m) == 1 && !is_master(m)).context("no replica")?.slot.index;
+    let candidate = all.iter().find(|m| shard(m) == 1 && !is_master(m)).context("no replica")?.slot.index;
     let refused = platform.cli.output(&["--yes", "service", "switchover", name(platform)])?;
     ensure!(!refused.status.success(), "a switchover without a shard was accepted");
     let go = |slot: u32| {
         platform.cli.run(&["--yes", "service", "switchover", name(platform), "--to", &slot.to_string()])
     };
-    go(heir)?;
+    go(candidate)?;
     // Rebalancing must not undo an operator's choice, even if one host now has two primaries.
     sleep(Duration::from_secs(20));
     let now = platform.service(name(platform))?;
     let leads = |slot: u32| now.members.iter().any(|m| m.slot.index == slot && is_master(m));
-    ensure!(leads(heir), "the choice was undone: {:?}", now.members);
+    ensure!(leads(candidate), "the choice was undone: {:?}", now.members);
     let at = |slot: u32| now.members.iter().find(|m| m.slot.index == slot).map(|m| &m.host);
-    let shared =
-        now.members.iter().any(|m| m.slot.index != heir && is_master(m) && at(heir) == Some(&m.host));
+    let shared = now
+        .members
+        .iter()
+        .any(|m| m.slot.index != candidate && is_master(m) && at(candidate) == Some(&m.host));
     let told = now.health.word != HealthWord::Healthy;
     ensure!(told == shared, "two masters on one host: {shared}, and health is {}", now.health.word);
     go(before.slot.index)?;

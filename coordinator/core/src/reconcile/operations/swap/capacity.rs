@@ -10,7 +10,7 @@ use muster_model::view::KeptReason;
 
 use super::{is_replaced, reason};
 use crate::apply::apply;
-use crate::facts::{backups, brake, placed_layout, policy_of, restore};
+use crate::facts::{backups, mass_failure_hold, placed_layout, policy_of, restore};
 use crate::model::backup::RESTORE_ROLE;
 use crate::placement::scheduler::{Choice, Exclusion, choose, not_allowed};
 use crate::reconcile::members::place::fill;
@@ -58,7 +58,7 @@ pub fn check(
     spec: Option<&Arc<ServiceSpec>>,
     now: Timestamp,
 ) -> Result<(), Reason> {
-    if let Some(hold) = brake(state) {
+    if let Some(hold) = mass_failure_hold(state) {
         return Err(reason::no_capacity(root, &hold));
     }
     let mut copy = with_successors(state, root, spec).map_err(|why| reason::no_capacity(root, &why))?;
