@@ -16,6 +16,7 @@ const HANDSHAKE_OLD_S: u64 = 180;
 /// One host's inputs to the matrix.
 struct MeshHost {
     name: Name,
+    /// Whether it sends heartbeats. A host that is out of service because of its mesh still measures its links.
     up: bool,
     conditions: Vec<Condition>,
     links: Option<Links>,
@@ -30,7 +31,7 @@ impl Controls {
             let report = sessions.get(id).and_then(|session| session.report.as_ref());
             let known = MeshHost {
                 name: host.name.clone(),
-                up: host.is_up(),
+                up: host.receives_plans(),
                 conditions: host.conditions.clone(),
                 links: report.and_then(|report| report.links.clone()),
             };
