@@ -16,6 +16,7 @@ mod settings;
 mod shape;
 mod specs;
 mod suite;
+mod threads;
 mod witnesses;
 mod writer;
 

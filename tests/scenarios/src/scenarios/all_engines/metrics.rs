@@ -2,10 +2,9 @@
 //! password, and never affect the members.
 
 use std::collections::BTreeMap;
-use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use muster_model::view::{MemberView, ServiceView};
 use serde_json::{Value, json};
 
@@ -15,6 +14,7 @@ use crate::scenarios::network::audiences::container;
 use crate::scenarios::postgres::bootstrap;
 use crate::scenarios::security::rotate;
 use crate::specs;
+use crate::threads::concurrently;
 
 const SOON: Duration = Duration::from_secs(30);
 const WHOLE: Duration = Duration::from_secs(180);
@@ -145,9 +145,7 @@ fn answers(platform: &Platform, (service, told): &Told) -> Result<BTreeMap<Strin
         serving.push(platform.wait_healthy(&format!("{service}-relay"), WHOLE)?);
     }
     let targets: Vec<Value> = platform.cli.json(&["metrics", service])?;
-    let mut series = BTreeMap::new();
-    let mut ports = BTreeMap::new();
-    for target in &targets {
+    let scraped = concurrently(&targets, |target| {
         let label = |name: &str| target["labels"][name].as_str().context("a label is missing");
         let (engine, slot, path) = (label("engine")?, label("slot")?, label("__metrics_path__")?);
         let place = target["targets"][0].as_str().context("no target")?;
@@ -157,15 +155,13 @@ fn answers(platform: &Platform, (service, told): &Told) -> Result<BTreeMap<Strin
             Ok(text)
         })?;
         let count = text.lines().filter(|line| !line.starts_with('#')).count();
-        series.insert(format!("{engine} {slot}"), count);
         let (address, port) = place.split_once(':').context("no port")?;
-        ports.insert(address.to_owned(), (port.to_owned(), path.to_owned()));
-    }
+        Ok(((format!("{engine} {slot}"), count), (address.to_owned(), (port.to_owned(), path.to_owned()))))
+    })?;
+    let (series, ports): (BTreeMap<_, _>, BTreeMap<_, _>) = scraped.into_iter().unzip();
     wanted.sort();
     ensure!(series.keys().eq(&wanted) && targets.len() == wanted.len(), "{series:?} instead of {wanted:?}");
-    for member in serving.iter().flat_map(|service| &service.members) {
-        closed(platform, member, &ports)?;
-    }
+    concurrently(serving.iter().flat_map(|service| &service.members), |it| closed(platform, it, &ports))?;
     Ok(series)
 }
 
@@ -188,21 +184,16 @@ fn closed(
 ) -> Result<()> {
     let own = member.addresses.get("monnet").context("not in the watcher's network")?;
     let (port, path) = ports.get(own).with_context(|| format!("{} is no target", member.slot))?;
-    // In parallel, because each blocked request takes seconds to time out.
-    thread::scope(|scope| {
-        let mut running = Vec::new();
-        for (network, address) in &member.addresses {
-            let insider = (network.as_str() != "monnet").then_some(&WATCHER);
-            for stranger in STRANGERS.iter().chain(insider).copied() {
-                running.push(scope.spawn(move || {
-                    let reads = page(platform, stranger, &format!("{address}:{port}"), path).is_ok();
-                    ensure!(!reads, "{stranger} reads {} in {network}", member.slot);
-                    Ok(())
-                }));
-            }
-        }
-        running.into_iter().try_for_each(|one| one.join().map_err(|_| anyhow!("a reader panicked"))?)
+    let requests = member.addresses.iter().flat_map(|(network, address)| {
+        let insider = (network.as_str() != "monnet").then_some(&WATCHER);
+        STRANGERS.iter().chain(insider).map(move |stranger| (stranger, network, address))
+    });
+    concurrently(requests, |(stranger, network, address)| {
+        let reads = page(platform, stranger, &format!("{address}:{port}"), path).is_ok();
+        ensure!(!reads, "{stranger} reads {} in {network}", member.slot);
+        Ok(())
     })
+    .map(drop)
 }
 
 /// Checks that a relay exposes nothing of Patroni or etcd except their metrics.

@@ -30,7 +30,7 @@ const FILES: usize = 3;
 const FILE_BYTES: u64 = (10 << 20) + 2_048;
 const SOON: Duration = Duration::from_secs(60);
 
-/// An app that starts to write once `/tmp/begin` exists.
+/// An app that starts to write once `/tmp/begin` exists. It pauses, because Docker drops what exceeds its buffer.
 fn service() -> String {
     format!(
         r#"  {SERVICE}:
@@ -41,7 +41,9 @@ fn service() -> String {
       - path: /write
         content: |
           until [ -e /tmp/begin ]; do sleep 1; done
-          awk 'BEGIN {{ for (line = 1; line <= {LINES}; line++) printf "%07d %1015s\n", line, "." }}'
+          awk 'BEGIN {{ for (line = 1; line <= {LINES}; line++) {{
+            printf "%07d %1015s\n", line, "."
+            if (line % 1024 == 0) system("sleep 0.3") }} }}'
           exec sleep 1000000
     stop: {{ timeout: 1s }}
 "#

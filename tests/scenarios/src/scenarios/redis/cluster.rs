@@ -488,7 +488,7 @@ fn replicas(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-/// Waits until the service is healthy with this many shards.
+/// Waits until the service is healthy with this many shards, and no hash slots are moving.
 fn spread_over(platform: &Platform, masters: usize) -> Result<()> {
     wait(&format!("{masters} shards"), WHOLE, || {
         let service = platform.service(name(platform))?;
@@ -496,6 +496,7 @@ fn spread_over(platform: &Platform, masters: usize) -> Result<()> {
         let leads = |m: &&MemberView| is_master(m) && m.ready;
         let count = service.members.iter().filter(leads).count();
         ensure!(count == masters && service.members.len() == masters * 2, "{count} masters");
+        ensure!(service.operation.is_none(), "{:?} is running", service.operation);
         Ok(())
     })
 }

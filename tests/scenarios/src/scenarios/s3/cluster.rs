@@ -1,7 +1,7 @@
 //! S3 under faults and planned changes. Objects are written through the proxies, and read back in full.
 
 use std::collections::BTreeMap;
-use std::thread::{self, sleep};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -17,6 +17,7 @@ use crate::platform::{Platform, exec};
 use crate::scenarios::network::audiences::container;
 use crate::specs;
 use crate::suite::{Effect, Scenario};
+use crate::threads::concurrently;
 use crate::writer::{CA, Writer, connections_of, judge_losses, trust};
 
 const WHOLE: Duration = Duration::from_secs(240);
@@ -290,15 +291,10 @@ pub fn broken_image(platform: &Platform) -> Result<Value> {
 pub fn full_stop(platform: &Platform) -> Result<Value> {
     let service = platform.wait_healthy(name(platform), WHOLE)?;
     let writer = writer(platform, "full-stop", None)?;
-    let mut kills = Vec::new();
-    for member in &service.members {
+    concurrently(&service.members, |member| {
         let host = platform.testbed.host(member.host.as_str())?;
-        let id = container(&host, member)?;
-        kills.push(thread::spawn(move || host.docker(&["kill", &id], DOCKER)));
-    }
-    for kill in kills {
-        kill.join().map_err(|_| anyhow::anyhow!("a kill panicked"))??;
-    }
+        host.docker(&["kill", &container(&host, member)?], DOCKER)
+    })?;
     let begin = Instant::now();
     sleep(Duration::from_secs(2));
     platform.wait_healthy(name(platform), WHOLE)?;

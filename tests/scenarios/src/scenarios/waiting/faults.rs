@@ -153,11 +153,7 @@ fn lossy_host(site: &Site<'_>, host: &Host) -> Result<()> {
 
 /// All hosts lose power at once.
 pub fn cut_power(platform: &Platform) -> Result<()> {
-    std::thread::scope(|scope| {
-        let cuts: Vec<_> = platform.hosts()?.into_iter().map(|it| scope.spawn(move || it.kill())).collect();
-        cuts.into_iter()
-            .try_for_each(|cut| cut.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })
+    crate::threads::concurrently(platform.hosts()?, |host| host.kill()).map(drop)
 }
 
 fn outage(site: &Site<'_>, host: &Host, late: u64) -> Result<()> {
