@@ -69,7 +69,9 @@ mod tests {
     #[test]
     fn the_commit_tier_covers_the_main_guarantees() {
         let names = Selection::default().names().unwrap();
-        for name in ["all-engines-host-loss", "backup-postgres", "rolling-update", "gateway", "identity"] {
+        for name in
+            ["all-engines-host-loss", "backup-postgres", "rolling-update", "gateway", "identity", "upgrade"]
+        {
             assert!(names.contains(&name), "{name}");
         }
         assert!(!names.contains(&"all-engines-noisy"));

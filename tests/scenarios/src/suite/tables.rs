@@ -30,7 +30,6 @@ pub(super) const TABLES: &[Table] = &[
     Table { scenarios: s::waiting::SCENARIOS, prepare: s::install::provision::prepare },
     Table { scenarios: s::all_engines::singles::SCENARIOS, prepare: s::all_engines::singles::prepare },
     Table { scenarios: s::all_engines::platform::SCENARIOS, prepare: s::all_engines::platform::prepare },
-    Table { scenarios: s::install::upgrade::SCENARIOS, prepare: s::install::upgrade::prepare },
     Table { scenarios: s::install::upgrade::OVER_SSH, prepare: s::install::upgrade::prepare_for_ssh },
     Table { scenarios: s::install::upgrade_paused::SCENARIOS, prepare: s::install::upgrade::prepare_for_ssh },
     Table { scenarios: s::install::provision::SCENARIOS, prepare: s::install::provision::prepare },
@@ -91,6 +90,8 @@ pub(super) const TABLES: &[Table] = &[
     Table { scenarios: s::backups::s3::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::backups::volumes::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::hosts::disk::SCENARIOS, prepare: s::hosts::disk::prepare },
+    // Last, because `tests/run` builds the previous release during the other scenarios.
+    Table { scenarios: s::install::upgrade::SCENARIOS, prepare: s::install::upgrade::prepare },
 ];
 
 /// Every scenario.

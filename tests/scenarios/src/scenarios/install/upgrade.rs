@@ -24,7 +24,7 @@ use crate::scenarios::all_engines::platform::{end, spec, wait_whole, writers};
 use crate::scenarios::control_plane::leader_loss_per_step::{beside, update};
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::postgres::update::{samples, writer};
-use crate::suite::{Effect, Scenario};
+use crate::suite::{Effect, Scenario, Tier};
 use crate::writer::judge_losses;
 use crate::{releases, specs};
 
@@ -32,6 +32,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "upgrade",
         what: "a platform of the previous release is upgraded manually, host by host, under writes to every engine, and no container restarts",
+        tier: Tier::Commit,
         images: IMAGES,
         runs: 3,
         effect: Effect::Spends,
@@ -198,7 +199,7 @@ fn upgrade_over_ssh(platform: &Platform) -> Result<Value> {
     ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
     let writes = end(writers, &[])?;
 
-    platform.cli.run(&["upgrade"]).context("somebody still runs the earlier version")?;
+    platform.cli.run(&["upgrade"]).context("a daemon still runs the earlier version")?;
     let again = succeeded(&mut upgrade(&[]))?;
     ensure!(again.trim() == "[]", "a second upgrade took steps: {again}");
     for host in &hosts {
@@ -274,7 +275,7 @@ fn exchange_agents(platform: &Platform, programs: &Path) -> Result<()> {
         install(host, programs, AGENT)?;
         host.unit_restart(AGENT)?;
         wait("the other agent", SOON, || {
-            ensure!(run_of(platform, host)? != run, "{} is not connected anew", host.name());
+            ensure!(run_of(platform, host)? != run, "{} has not reconnected", host.name());
             Ok(())
         })?;
         wait_whole(platform)?;

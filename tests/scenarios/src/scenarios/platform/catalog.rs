@@ -8,12 +8,11 @@ use serde_json::{Value, json};
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::specs;
-use crate::suite::{Scenario, Tier};
+use crate::suite::Scenario;
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "catalog",
     what: "an operator's manifest runs, reloads its files without a restart, and is rolled back, scaled, stopped and removed",
-    tier: Tier::Commit,
     act: catalog,
     ..Scenario::DEFAULT
 }];

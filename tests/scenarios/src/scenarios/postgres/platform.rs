@@ -44,7 +44,6 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "private-registry",
         what: "an app's image is pulled with a login, updated under the same tag, and rolled back",
-        tier: Tier::Commit,
         runs: 3,
         act: s::apps::registry::private_registry,
         ..Scenario::DEFAULT
