@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
-use crate::suite::Scenario;
+use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, connections_of, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
@@ -18,6 +18,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     what: "single-member MariaDB, Redis and S3 keep every acknowledged write through a kill, a restart and an update",
     images: &["mariadb-11", "mariadb-before", "minio", "minio-next", "redis-8", "redis-next"],
     runs: 3,
+    effect: Effect::Spends,
     act: singles,
     ..Scenario::DEFAULT
 }];
@@ -41,25 +42,16 @@ fn spec(platform: &Platform, images: [&str; 3]) -> String {
     specs::platform(settings, &all)
 }
 
-const USUAL: [&str; 3] = [specs::MARIADB, specs::REDIS, specs::S3_IMAGE];
-const OTHER: [&str; 3] = [specs::MARIADB_BEFORE, specs::REDIS_NEXT, specs::S3_NEXT];
+const BEFORE: [&str; 3] = [specs::MARIADB_BEFORE, specs::REDIS, specs::S3_IMAGE];
+const AFTER: [&str; 3] = [specs::MARIADB, specs::REDIS_NEXT, specs::S3_NEXT];
 
-/// Creates the services, and waits until they are healthy. A platform with other services is destroyed first.
+/// Creates the services, and waits until they are healthy.
 ///
 /// # Errors
 /// They do not come up.
 pub fn prepare(platform: &Platform) -> Result<()> {
-    let settings = &platform.settings;
-    let names = [&settings.mariadb, &settings.cache_service, &settings.s3];
-    let ours = |s: &ServiceView| {
-        names.contains(&&s.name) && s.members.len() == 1
-            || s.owner.as_ref().is_some_and(|o| names.contains(&o))
-    };
-    if platform.status().is_ok_and(|status| !status.services.iter().all(ours)) {
-        platform.testbed.down(false, false)?;
-    }
     platform.up()?;
-    platform.apply(&spec(platform, USUAL))?;
+    platform.apply(&spec(platform, BEFORE))?;
     whole(platform).map(drop)
 }
 
@@ -92,7 +84,7 @@ fn singles(platform: &Platform) -> Result<Value> {
     whole(platform)?;
     sleep(BETWEEN);
     let before = whole(platform)?;
-    platform.apply(&spec(platform, OTHER))?;
+    platform.apply(&spec(platform, AFTER))?;
     for (service, before) in whole(platform)?.iter().zip(&before) {
         ensure!(service.revision > before.revision, "{} was not updated", service.name);
     }
@@ -105,7 +97,5 @@ fn singles(platform: &Platform) -> Result<Value> {
             "acked": summary["acked"], "lost": summary["acked_lost_count"], "max_gap_ms": summary["max_gap_ms"],
         });
     }
-    platform.apply(&spec(platform, USUAL))?;
-    whole(platform)?;
     Ok(samples)
 }

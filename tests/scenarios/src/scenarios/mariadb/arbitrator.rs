@@ -14,7 +14,7 @@ use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
 use crate::specs;
-use crate::suite::Scenario;
+use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, connections_of};
 
 const WHOLE: Duration = Duration::from_secs(240);
@@ -23,20 +23,21 @@ const DARK: Duration = Duration::from_secs(25);
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
+        name: "mariadb-two-update",
+        what: "two Galera members with an arbitrator are updated to the next minor release under writes, without loss",
+        images: image_sets::MARIADB,
+        runs: 3,
+        effect: Effect::Creates,
+        act: update,
+        ..Scenario::DEFAULT
+    },
+    Scenario {
         name: "mariadb-two-kill-host",
         what: "two Galera members with an arbitrator survive a power cut of the writer's host, then of the arbitrator's, without loss",
         images: image_sets::MARIADB,
         runs: 3,
         medians: &[("writer_gap_ms", 8_000.0)],
         act: kill_hosts,
-        ..Scenario::DEFAULT
-    },
-    Scenario {
-        name: "mariadb-two-update",
-        what: "two Galera members with an arbitrator are updated to another image under writes, without loss",
-        images: image_sets::MARIADB,
-        runs: 3,
-        act: update,
         ..Scenario::DEFAULT
     },
     Scenario {
@@ -151,18 +152,18 @@ fn kill_hosts(platform: &Platform) -> Result<Value> {
 }
 
 fn update(platform: &Platform) -> Result<Value> {
+    platform.up()?;
+    platform.apply(&spec(platform, specs::MARIADB_BEFORE))?;
     let (writer, ..) = writing(platform, "two-update")?;
     let from = platform.service(&name(platform))?.revision;
     let begin = Instant::now();
-    platform.apply(&spec(platform, specs::MARIADB_BEFORE))?;
+    platform.apply(&spec(platform, specs::MARIADB))?;
     let took = begin.elapsed().as_secs_f64();
     whole(platform)?;
     let now = platform.service(&name(platform))?;
     ensure!(now.members.iter().all(|member| member.revision > from), "old ones are left: {:?}", now.members);
     let mut samples = judged(writer, 300, 5_000)?;
     samples["update_s"] = json!(took);
-    platform.apply(&spec(platform, specs::MARIADB))?;
-    whole(platform)?;
     Ok(samples)
 }
 

@@ -27,12 +27,13 @@ const CHECK_PORT: u16 = 9200;
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "mariadb-create",
-        what: "one apply creates a Galera cluster with three synced members and one writer",
+        name: "mariadb-rolling-update",
+        what: "one apply creates a Galera cluster with one writer, and another updates it to the next minor release without loss or a write gap above 5 s",
         images: image_sets::MARIADB,
         runs: 3,
+        medians: &[("max_gap_ms", 2_000.0)],
         effect: Effect::Creates,
-        act: create,
+        act: rolling_update,
         ..Scenario::DEFAULT
     },
     Scenario {
@@ -134,16 +135,6 @@ pub const SCENARIOS: &[Scenario] = &[
         act: crate::scenarios::security::tls::mariadb,
         ..Scenario::DEFAULT
     },
-    // It changes the image, so it follows the scenarios that expect the usual one.
-    Scenario {
-        name: "mariadb-rolling-update",
-        what: "a Galera cluster is updated to another image under writes, without loss or a write gap above 5 s",
-        images: image_sets::MARIADB,
-        runs: 3,
-        medians: &[("max_gap_ms", 2_000.0)],
-        act: rolling_update,
-        ..Scenario::DEFAULT
-    },
     // Those with more hosts come last, because each change of size creates a new platform.
     members::MARIADB_REPLACE,
     members::MARIADB_SCALE,
@@ -214,19 +205,6 @@ pub fn history(platform: &Platform, service: &ServiceView) -> Result<String> {
     found.dedup();
     ensure!(found.len() == 1 && !found[0].starts_with("00000000"), "histories {found:?}");
     Ok(found.remove(0))
-}
-
-/// One `apply` must give three synced members with one writer.
-fn create(platform: &Platform) -> Result<Value> {
-    platform.testbed.down(false, false)?;
-    platform.up()?;
-    let begin = Instant::now();
-    platform.apply(&spec(platform, specs::MARIADB))?;
-    let service = healthy(platform)?;
-    let took = begin.elapsed().as_secs_f64();
-    let writers = service.members.iter().filter(|m| m.role.as_deref() == Some("leader")).count();
-    ensure!(writers == 1 && service.members.len() == 3, "{:?}", service.members);
-    Ok(json!({ "healthy_after_s": took, "history": history(platform, &service)? }))
 }
 
 /// Starts a client on another host than Galera's writer. Also returns that member and its host.
@@ -361,12 +339,18 @@ fn reload(platform: &Platform, proxy: &MemberView) -> Result<()> {
     Ok(())
 }
 
+/// Needs a new cluster, because an older release cannot join one that uses a newer replication protocol.
 fn rolling_update(platform: &Platform) -> Result<Value> {
+    platform.up()?;
+    platform.apply(&spec(platform, specs::MARIADB_BEFORE))?;
     let before = healthy(platform)?;
+    let writers = before.members.iter().filter(|m| m.role.as_deref() == Some("leader")).count();
+    ensure!(writers == 1 && before.members.len() == 3, "{:?}", before.members);
+    let uuid = history(platform, &before)?;
     let version = members::version(platform, &before, "mariadbd")?;
     let (writer, leader, _) = writing(platform, "update")?;
     let begin = Instant::now();
-    platform.apply(&spec(platform, specs::MARIADB_BEFORE))?;
+    platform.apply(&spec(platform, specs::MARIADB))?;
     let took = begin.elapsed().as_secs_f64();
     let after = healthy(platform)?;
     ensure!(
@@ -379,7 +363,7 @@ fn rolling_update(platform: &Platform) -> Result<Value> {
     let mut samples = judged(writer, 300, 5_000)?;
     samples["update_s"] = json!(took);
     samples["versions"] = json!([version, members::version(platform, &after, "mariadbd")?]);
-    history(platform, &after)?;
+    ensure!(history(platform, &after)? == uuid, "the cluster UUID has changed");
     Ok(samples)
 }
 
