@@ -30,8 +30,8 @@ const DOCKER: Duration = Duration::from_secs(30);
 const PORT: u16 = 5432;
 /// Successful connections that must follow each fault.
 const AFTER: usize = 40;
-/// Idle connections: enough for both proxies to get some.
-const IDLE: usize = 14;
+/// Idle connections: enough for each pair of a proxy and a replica to get some.
+const IDLE: usize = 24;
 
 /// Connects ten times a second, and counts an attempt if PostgreSQL itself answers its request for TLS.
 struct Caller {
@@ -105,6 +105,10 @@ fn stable_name(platform: &Platform) -> Result<Value> {
     let url = host.docker(&["exec", &id, "cat", &format!("/muster/{service}/url")], DOCKER)?;
     ensure!(url.contains(&format!("@{service}:{PORT}/")) && !url.contains("${"), "the URL is not complete");
 
+    let reads = looked_up(&host, &id, &format!("{service}-read"))?
+        .into_iter()
+        .next()
+        .context("no address for reads")?;
     let caller = Caller::start(host.clone(), id, address)?;
     let killed = caller.survives("a proxy is killed", || {
         lost.docker(&["kill", &container(&lost, &proxy)?], DOCKER).map(drop)
@@ -121,10 +125,16 @@ fn stable_name(platform: &Platform) -> Result<Value> {
         let stopped = caller.survives("the agent is stopped", || host.unit_stop("muster-agent"));
         let started = caller.survives("the agent starts", || host.unit_start("muster-agent"));
         let restarted = stopped? + started?;
-        let open =
-            |number| Idle::open(&host, &client, &format!("{address}/{PORT}"), &format!("idle-{number}"));
-        let idle = (0..IDLE).map(open).collect::<Result<Vec<_>>>()?;
-        anyhow::Ok((restarted, power_off(&caller, &lost, &idle)?))
+        let open = |to: &str, name: &str| {
+            let one =
+                |number| Idle::open(&host, &client, &format!("{to}/{PORT}"), &format!("{name}-{number}"));
+            (0..IDLE).map(one).collect::<Result<Vec<_>>>()
+        };
+        // Only reads pass through a proxy.
+        let (direct, proxied) = (open(address, "direct")?, open(&reads, "proxied")?);
+        let samples = power_off(&caller, &lost, &proxied)?;
+        ensure!(count_closed(&direct)? == 0, "connections to the primary were closed");
+        anyhow::Ok((restarted, samples))
     };
     let outcome = without_coordinators();
     lost.start()?;
@@ -137,12 +147,16 @@ fn stable_name(platform: &Platform) -> Result<Value> {
     }))
 }
 
-/// Failed attempts, and the time by which the idle connections through the lost proxy, and no others, were closed.
+fn count_closed(idle: &[Idle]) -> Result<usize> {
+    Ok(idle.iter().map(Idle::ended).collect::<Result<Vec<_>>>()?.into_iter().flatten().count())
+}
+
+/// Failed attempts, and the time by which the idle connections through the lost host were closed.
 fn power_off(caller: &Caller, lost: &Host, idle: &[Idle]) -> Result<(usize, f64)> {
     let begin = Instant::now();
     let failed = caller.survives("a proxy's host loses power", || lost.kill())?;
     let closed = wait("idle connections are closed", Duration::from_secs(20), || {
-        let closed = idle.iter().map(Idle::ended).collect::<Result<Vec<_>>>()?.into_iter().flatten().count();
+        let closed = count_closed(idle)?;
         ensure!(closed > 0, "none is");
         Ok(closed)
     })?;

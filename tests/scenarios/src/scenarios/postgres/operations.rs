@@ -167,10 +167,10 @@ fn left_behind(platform: &Platform, leads: bool) -> Result<Value> {
     platform.testbed.start(host.name())?;
     filled?;
     let begin = Instant::now();
-    let seen = wait("the member copied anew", Duration::from_secs(420), || {
+    let seen = wait("a re-clone", Duration::from_secs(420), || {
         let found = operations()?.into_iter().filter(|op| Some(op.id) > before);
         let mut found = found.filter(|op| op.kind == "reclone" || op.code.starts_with("postgres-reclon"));
-        found.next().context("no operation copies it anew")
+        found.next().context("none has started")
     })?;
     let asked = begin.elapsed().as_secs_f64();
     platform.wait_healthy(service, WHOLE)?;
@@ -205,7 +205,7 @@ fn rewind_failed(platform: &Platform) -> Result<Value> {
     platform.testbed.start(host.name())?;
     let begin = Instant::now();
     let mut said = Vec::new();
-    wait("everybody there again", Duration::from_secs(420), || {
+    wait("a healthy service", Duration::from_secs(420), || {
         let now = platform.service(service)?;
         let member = now.members.iter().find(|member| member.slot == old.slot).context("no such member")?;
         if said.last() != Some(&member.detail) {
@@ -216,7 +216,7 @@ fn rewind_failed(platform: &Platform) -> Result<Value> {
     })?;
     let healthy = begin.elapsed().as_secs_f64();
     let log = platform.cli.run(&["logs", &old.slot.to_string(), "--tail", "0"])?;
-    ensure!(log.contains("pg_rewind exit code=1"), "{} was not rewound in vain", old.slot);
+    ensure!(log.contains("pg_rewind exit code=1"), "pg_rewind did not fail on {}", old.slot);
     let mut summary = writer.finish()?;
     judge_losses(&summary, 200)?;
     summary["healthy_after_s"] = json!(healthy);
@@ -224,12 +224,14 @@ fn rewind_failed(platform: &Platform) -> Result<Value> {
     Ok(summary)
 }
 
+/// The removal is synced, or the power cut would undo it.
 fn lose_log(host: &Host, leader: &MemberView) -> Result<()> {
     let said = ask(host, leader, "postgres", APART)?;
     let first = said.lines().last().context("no name of a file")?;
     let data = ask(host, leader, "postgres", "show data_directory")?;
-    let older =
-        format!("cd {data}/pg_wal && ls | grep -E '^[0-9A-F]{{24}}$' | awk '$0 < \"{first}\"' | xargs rm -v");
+    let older = format!(
+        "cd {data}/pg_wal && ls | grep -E '^[0-9A-F]{{24}}$' | awk '$0 < \"{first}\"' | xargs rm -v && sync ."
+    );
     let id = container(host, leader)?;
     let gone = host.docker(&["exec", &id, "/bin/sh", "-c", &older], Duration::from_secs(20))?;
     ensure!(gone.lines().count() >= 2, "log that was lost: {gone}");
