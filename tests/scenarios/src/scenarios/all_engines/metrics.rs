@@ -161,7 +161,10 @@ fn answers(platform: &Platform, (service, told): &Told) -> Result<BTreeMap<Strin
     let (series, ports): (BTreeMap<_, _>, BTreeMap<_, _>) = scraped.into_iter().unzip();
     wanted.sort();
     ensure!(series.keys().eq(&wanted) && targets.len() == wanted.len(), "{series:?} instead of {wanted:?}");
-    concurrently(serving.iter().flat_map(|service| &service.members), |it| closed(platform, it, &ports))?;
+    // One member at a time, because a request that times out under load would count as blocked.
+    for member in serving.iter().flat_map(|service| &service.members) {
+        closed(platform, member, &ports)?;
+    }
     Ok(series)
 }
 
