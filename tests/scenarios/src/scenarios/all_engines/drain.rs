@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 
 use super::platform::{IMAGES, end, wait_whole, writers};
 use crate::platform::Platform;
+use crate::scenarios::hosts::replacement::{family, victim};
 use crate::suite::Scenario;
 
 pub const DRAIN: Scenario = Scenario {
     name: "all-engines-drain",
-    what: "draining a host under writes to every engine loses no write, and gives a reason for each member that stays",
+    what: "draining the host of PostgreSQL's primary loses no write of any engine, and gives a reason for each member that stays",
     hosts: 4,
     images: IMAGES,
     runs: 3,
@@ -33,8 +34,10 @@ fn on<'a>(status: &'a PlatformView, host: &'a Host) -> impl Iterator<Item = &'a 
 fn drain(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
     let status = wait_whole(platform)?;
-    let (client, others) = hosts.split_first().context("no host")?;
-    let host = others.iter().max_by_key(|host| on(&status, host).count()).context("no other host")?;
+    let postgres = status.services.iter().find(|service| service.kind.as_str() == "postgres");
+    let postgres = postgres.context("the spec has no PostgreSQL")?.name.as_str();
+    let host = &victim(platform, postgres)?;
+    let client = hosts.iter().find(|other| other.name() != host.name()).context("no other host")?;
     let members = on(&status, host).count();
     let writers = writers(platform, client)?;
     sleep(BEFORE);
@@ -51,7 +54,10 @@ fn drain(platform: &Platform) -> Result<Value> {
             explained.members.iter().any(|member| member.stays && member.text.contains(slot.as_str()));
         ensure!(has_reason && said.contains(slot.as_str()), "{slot} stays without a reason: {said}");
     }
-    ensure!(left.len() < members, "nothing left the host: {said}");
+    ensure!(out.status.success() == left.is_empty(), "{}, and {left:?} stay: {said}", out.status);
+    for service in family(platform, postgres)? {
+        ensure!(on(&after, host).all(|member| member.slot.service != service.name), "{left:?} stay: {said}");
+    }
     wait_whole(platform)?;
     let writes = end(writers, &[])?;
     Ok(json!({ "drained_s": took, "members": members, "stay": left, "writes": writes }))

@@ -10,24 +10,13 @@ use anyhow::{Context as _, Result, ensure};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::recovery::{WHOLE, all_starts, end, lose, settled, three, whole_again, writer};
+use super::recovery::{WHOLE, all_starts, end, lose, settled, three, writer};
 use crate::image_sets;
 use crate::platform::{Platform, exec};
 use crate::scenarios::all_engines::platform;
 use crate::scenarios::hosts::replacement;
-use crate::scenarios::postgres::bootstrap;
-use crate::specs;
 use crate::suite::{Effect, Scenario};
 use crate::writer::trust;
-
-pub const REBUILD: Scenario = Scenario {
-    name: "rebuild",
-    what: "after all coordinators and their disks are lost, the state is rebuilt from the agents without a container restart",
-    images: &["postgres-before"],
-    runs: 3,
-    act: rebuild,
-    ..Scenario::DEFAULT
-};
 
 pub const WITHOUT: Scenario = Scenario {
     name: "rebuild-without",
@@ -62,7 +51,7 @@ fn put(host: &Host, file: &str, content: &str) -> Result<()> {
 
 /// Rebuilds the first coordinator from these hosts' bundles, and returns the command's output. `without` names the
 /// permanently lost hosts.
-fn make_anew(platform: &Platform, from: &[Host], without: &[String]) -> Result<String> {
+fn rebuild(platform: &Platform, from: &[Host], without: &[String]) -> Result<String> {
     let first = from.first().context("no host")?;
     let mut words = ["muster-coordinator", "rebuild", "--name", first.name()].map(str::to_owned).to_vec();
     words.extend(["--advertise".to_owned(), platform.endpoint(first)]);
@@ -117,33 +106,6 @@ fn members(platform: &Platform) -> Result<Vec<String>> {
     Ok(lines)
 }
 
-fn rebuild(platform: &Platform) -> Result<Value> {
-    let service = platform.settings.service.as_str();
-    platform.wait_healthy(service, WHOLE)?;
-    let (hosts, all) = (three(platform)?, platform.hosts()?);
-    let (before, known) = (all_starts(&all)?, members(platform)?);
-    let writer = writer(platform, &hosts[0])?;
-    let begin = Instant::now();
-    hosts.iter().try_for_each(lose)?;
-    make_anew(platform, &all, &[])?;
-    let back = begin.elapsed().as_secs_f64();
-    adopt(platform, &all)?;
-    whole_again(platform, &hosts)?;
-    let whole = begin.elapsed().as_secs_f64();
-    let (acked, gap) = end(writer)?;
-    let after = all_starts(&all)?;
-    ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
-    let now = members(platform)?;
-    ensure!(now == known, "other members: {known:?} became {now:?}");
-    platform.apply(&bootstrap::spec(platform, specs::BEFORE)?)?;
-    platform.wait_healthy(service, WHOLE)?;
-    ensure!(all_starts(&all)? != before, "the update changed nothing");
-    let containers: usize = before.values().map(BTreeMap::len).sum();
-    Ok(json!({
-        "answers_after_s": back, "three_and_healthy_after_s": whole, "containers": containers, "acked": acked, "gap_ms": gap
-    }))
-}
-
 /// A host with a PostgreSQL replica is permanently lost too.
 fn without(platform: &Platform) -> Result<Value> {
     let service = platform.settings.service.as_str();
@@ -162,7 +124,7 @@ fn without(platform: &Platform) -> Result<Value> {
     let begin = Instant::now();
     hosts.iter().try_for_each(lose)?;
     lost.kill()?;
-    make_anew(platform, &rest, &[lost.name().to_owned()])?;
+    rebuild(platform, &rest, &[lost.name().to_owned()])?;
     let back = begin.elapsed().as_secs_f64();
     adopt(platform, &rest)?;
     settled(platform)?;
@@ -187,7 +149,7 @@ fn all_engines(platform: &Platform) -> Result<Value> {
     let writers = platform::writers(platform, &hosts[0])?;
     let begin = Instant::now();
     hosts.iter().try_for_each(lose)?;
-    let said = make_anew(platform, &all, &[])?;
+    let said = rebuild(platform, &all, &[])?;
     let back = begin.elapsed().as_secs_f64();
     adopt(platform, &all)?;
     settled(platform)?;
@@ -207,6 +169,10 @@ fn all_engines(platform: &Platform) -> Result<Value> {
     let again = platform::writers(platform, &hosts[0])?;
     sleep(Duration::from_secs(5));
     let again = platform::end(again, &[])?;
+    let rotated = all_starts(&all)?;
+    platform.apply(&platform::spec(platform)?.replacen("memory: 512MiB", "memory: 576MiB", 1))?;
+    platform::wait_whole(platform)?;
+    ensure!(all_starts(&all)? != rotated, "an update after the rebuild restarted nothing");
     let containers: usize = before.values().map(BTreeMap::len).sum();
     Ok(json!({
         "answers_after_s": back, "three_and_healthy_after_s": whole, "containers": containers, "writes": writes,

@@ -28,7 +28,6 @@ pub const SCENARIOS: &[Scenario] = &[
         act: recover,
         ..Scenario::DEFAULT
     },
-    super::rebuild::REBUILD,
     super::rebuild::WITHOUT,
     Scenario {
         name: "snapshot-restore",
@@ -138,7 +137,7 @@ fn recover(platform: &Platform) -> Result<Value> {
 }
 
 /// Grows from one coordinator to three, and waits until the database is healthy.
-pub(crate) fn whole_again(platform: &Platform, hosts: &[Host]) -> Result<()> {
+fn whole_again(platform: &Platform, hosts: &[Host]) -> Result<()> {
     settled(platform)?;
     platform.join_coordinator(&hosts[1])?;
     platform.join_coordinator(&hosts[2])?;

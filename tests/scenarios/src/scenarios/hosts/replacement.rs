@@ -1,4 +1,4 @@
-//! Permanent host loss, member replacement, scaling and draining, with PostgreSQL.
+//! Permanent host loss, member replacement and scaling, with PostgreSQL.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use muster_model::reason;
-use muster_model::view::{AuditView, ExplainView, HealthWord, Liveness, MemberView, ServiceView};
+use muster_model::view::{AuditView, HealthWord, Liveness, MemberView, ServiceView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
@@ -53,14 +53,6 @@ pub const SCENARIOS: &[Scenario] = &[
         ..Scenario::DEFAULT
     },
     Scenario {
-        name: "drain",
-        what: "`host drain` moves PostgreSQL off its primary's host under writes, without loss",
-        hosts: 4,
-        runs: 3,
-        act: drain,
-        ..Scenario::DEFAULT
-    },
-    Scenario {
         name: "single-to-ha",
         what: "a single PostgreSQL becomes a cluster of three under writes, without a restart of its first member or a lost write",
         act: single_to_ha,
@@ -73,7 +65,7 @@ const WHOLE: Duration = Duration::from_secs(180);
 const WRITER_PORT: u16 = 9_411;
 
 /// A service and its child services.
-fn family(platform: &Platform, name: &str) -> Result<Vec<ServiceView>> {
+pub(crate) fn family(platform: &Platform, name: &str) -> Result<Vec<ServiceView>> {
     let status = platform.status()?;
     let ours =
         |s: &ServiceView| s.name.as_str() == name || s.owner.as_ref().is_some_and(|o| o.as_str() == name);
@@ -149,7 +141,7 @@ fn replace(platform: &Platform) -> Result<Value> {
 }
 
 /// A host with both the primary and an etcd member. Switches over if necessary.
-fn victim(platform: &Platform, name: &str) -> Result<Host> {
+pub(crate) fn victim(platform: &Platform, name: &str) -> Result<Host> {
     let locks = platform.service(&format!("{name}-etcd"))?;
     let with_lock: BTreeSet<&str> = locks.members.iter().map(|m| m.host.as_str()).collect();
     let (leader, host) = platform.leader(name)?;
@@ -293,28 +285,6 @@ fn lead_from_the_top(platform: &Platform, name: &str, top: usize) -> Result<()> 
         wait_whole(platform, name, None, WHOLE)?;
         anyhow::bail!("{} leads", standby.slot)
     })
-}
-
-fn drain(platform: &Platform) -> Result<Value> {
-    let name = platform.settings.service.as_str();
-    wait_whole(platform, name, None, WHOLE)?;
-    let host = victim(platform, name)?;
-    let writer = writer(platform, host.name())?;
-    let begin = Instant::now();
-    let out = platform.cli.output(&["-o", "json", "--yes", "host", "drain", host.name()])?;
-    let took = begin.elapsed().as_secs_f64();
-    let said = format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
-    let explained = platform.cli.json::<ExplainView>(&["explain", host.name()]);
-    let whole = wait_whole(platform, name, Some(host.name()), WHOLE);
-    platform.cli.run(&["host", "uncordon", host.name()])?;
-    whole.with_context(|| said.clone())?;
-    // An app that already runs on every other host may have to stay, which must be reported.
-    ensure!(out.status.success() || code_in(&out).as_deref() == Some("drain-incomplete"), "{said}");
-    let left = explained?.members;
-    ensure!(out.status.success() || left.iter().any(|member| member.stays), "{said}");
-    let stays = left.iter().filter(|member| member.stays).count();
-    let (gap, acked) = end(writer)?;
-    Ok(json!({ "drained_s": took, "stays": stays, "max_gap_ms": gap, "acked": acked }))
 }
 
 /// Uses a second service, so that the shared one is unchanged.

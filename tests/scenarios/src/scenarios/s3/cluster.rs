@@ -39,15 +39,6 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     crate::scenarios::all_engines::members::S3_REFUSALS,
     Scenario {
-        name: "s3-kill-member",
-        what: "a killed S3 server restarts, and no acknowledged object is lost",
-        images: image_sets::S3,
-        runs: 5,
-        medians: &[("max_gap_ms", 1_000.0)],
-        act: kill_member,
-        ..Scenario::DEFAULT
-    },
-    Scenario {
         name: "s3-broken-image",
         what: "an S3 image that exits at once pauses the update before any member restarts, and `service rollback` reverts it",
         images: &["minio", "minio-broken", "minio-next"],
@@ -204,15 +195,6 @@ pub fn create(platform: &Platform) -> Result<Value> {
     Ok(
         json!({ "healthy_after_s": healthy, "user_writes_after_s": declared, "writes": writes, "logins": logins }),
     )
-}
-
-/// The container of one member is killed; its agent starts it again.
-pub fn kill_member(platform: &Platform) -> Result<Value> {
-    let (member, host) = first_member(platform)?;
-    let writer = writer(platform, "kill-member", Some(host.name()))?;
-    host.docker(&["kill", &container(&host, &member)?], DOCKER)?;
-    sleep(AFTER);
-    finish(platform, writer)
 }
 
 /// Restarts all members in turn, under writes.
