@@ -59,19 +59,18 @@ need_rust() {
   command -v cargo >/dev/null || { say "no Rust toolchain: install one with rustup (https://rustup.rs), then run this again" >&2; exit 1; }
 }
 
-# The one build: tests and scenarios use its programs.
-build_programs() { (cd "$CLONE" && cargo build --release --quiet --workspace --bins); }
+# --examples enables the features of the dev-dependencies, so that the build of tests/run is reused.
+build_programs() { (cd "$CLONE" && cargo build --release --quiet --workspace --bins --examples); }
 
-# Optimised as for hosts, which takes ten minutes more: for what is measured, and for many seeds.
-build_dist() { (cd "$CLONE" && cargo build --profile dist --quiet -p muster-sim -p muster-cli -p muster-agent -p muster-coordinator --bins); }
-
-# From here on agents, coordinators and the CLI are those of the package, beside the tools of the one build.
+# Points MUSTER_BIN_DIR to the package's binaries and the tests' tools. MUSTER_PACKAGE names a tarball to use instead of building one.
 build_as_shipped() {
+  local tarball
   build_programs
-  build_dist
+  tarball=${MUSTER_PACKAGE:-$("$CLONE/deploy/package" --max-glibc 2.99 --out "$CARGO_TARGET_DIR/bench-package" | grep '\.tar\.gz$')}
   export MUSTER_BIN_DIR=$CARGO_TARGET_DIR/as-shipped
   rm -rf "$MUSTER_BIN_DIR"
   mkdir "$MUSTER_BIN_DIR"
   find "$CARGO_TARGET_DIR/release" -maxdepth 1 -type f -executable -exec cp -lt "$MUSTER_BIN_DIR" {} +
-  cp -lf "$CARGO_TARGET_DIR"/dist/muster{,-agent,-coordinator} "$MUSTER_BIN_DIR"
+  tar -xf "$tarball" -C "$MUSTER_BIN_DIR" --unlink-first --strip-components 2 --wildcards '*/bin/muster*'
+  "$MUSTER_BIN_DIR/muster" --version
 }

@@ -178,7 +178,7 @@ impl Writer {
             return Ok(());
         }
         let ended = exec(&self.host, &["pkill", "-TERM", "-f", &self.command_line()]);
-        ended.with_context(|| format!("did the writer of {} end by itself?", self.config))?;
+        ended.with_context(|| format!("did the writer of {} exit early?", self.config))?;
         for _ in 0..100 {
             if self.child.try_wait()?.is_some() {
                 break;

@@ -174,7 +174,8 @@ fn interrupted(platform: &Platform, file: &str) -> Result<u64> {
 
 /// Checks that the second push resumed after the bytes that the coordinator had.
 fn went_on(said: &str, had: u64) -> Result<()> {
-    let (_, rest) = said.split_once("resuming after ").with_context(|| format!("begun anew: {said}"))?;
+    let (_, rest) =
+        said.split_once("resuming after ").with_context(|| format!("the transfer did not resume: {said}"))?;
     let mib: u64 = rest.split(' ').next().unwrap_or_default().parse().with_context(|| said.to_owned())?;
     ensure!(mib >= had >> 20, "the coordinator had {} MiB: {said}", had >> 20);
     Ok(())

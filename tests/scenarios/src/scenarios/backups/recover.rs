@@ -16,7 +16,7 @@ use crate::cli::Cli;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
 use crate::scenarios::gateway::https::{Client, self_signed};
-use crate::scenarios::install::provision::{collect_binaries, empty_testbed, load};
+use crate::scenarios::install::provision::{collect_binaries, seeded_testbed};
 use crate::scenarios::platform::refusal::refused;
 use crate::suite::{Effect, Scenario};
 
@@ -29,7 +29,6 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     ..Scenario::DEFAULT
 }];
 
-const IMAGES: [&str; 6] = ["backup", "backup-postgres-17", "busybox", "etcd", "postgres-17", "traefik"];
 const SECRETS: &str = "secrets: { token: { generate: 16 }, own: { external: true } }\n";
 const SERVICES: &str = r#"  db:
     kind: postgres
@@ -137,19 +136,13 @@ fn set_up(platform: &Platform, repository: &Repository, gateway: &Host) -> Resul
 }
 
 /// Destroys all hosts and the operator's context. Returns a platform with empty hosts.
-pub fn start_over(
-    platform: &Platform,
-    repository: &mut Repository,
-    hosts: usize,
-    images: &[&str],
-) -> Result<Platform> {
+pub fn start_over(platform: &Platform, repository: &mut Repository, hosts: usize) -> Result<Platform> {
     // Its address goes away with the hosts' network.
     repository.stop();
-    let testbed = empty_testbed(platform)?;
+    // A host has no route to the package mirrors, so it cannot build images.
+    let testbed = seeded_testbed(platform)?;
     testbed.up(hosts)?;
     repository.resume()?;
-    // A host has no route to the package mirrors, so it cannot build them.
-    load(&testbed, images)?;
     // The CLI installs the binaries that are beside its own file, not beside a link to it.
     let muster = collect_binaries(&testbed)?.join("muster");
     fs::remove_file(&muster)?;
@@ -212,7 +205,7 @@ fn run(lost: &Platform) -> Result<Value> {
     repository.rclone(&["delete", "repository:images"])?;
     let old_ca = lost.cli.run(&["ca"])?;
 
-    let platform = &step("all hosts are destroyed", || start_over(lost, &mut repository, 1, &IMAGES))?;
+    let platform = &step("all hosts are destroyed", || start_over(lost, &mut repository, 1))?;
     let host = &platform.hosts()?.into_iter().next().context("no host")?;
     step("a wrong passphrase changes nothing", || {
         let (objects, wrong) =

@@ -104,7 +104,7 @@ fn failed(platform: &Platform, operator: &Operator) -> Result<Value> {
     let call = trace.lines().find(|line| line.contains("(INJECTED)"));
     let file = call.and_then(|call| call.split(['<', '>']).nth(1));
     let file = file.with_context(|| format!("no sync failed: {trace}"))?;
-    wait("the coordinator stops by itself", SOON, || {
+    wait("the coordinator exits", SOON, || {
         ensure!(host.unit_status(UNIT)?.pid != Some(before), "it runs on after a sync of {file} failed");
         Ok(())
     })?;

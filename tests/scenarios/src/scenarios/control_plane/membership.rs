@@ -80,7 +80,7 @@ fn removed(platform: &Platform, old: &[Host], count: usize) -> Result<Value> {
     old.iter().try_for_each(|host| remove(platform, host))?;
     let samples = decide(platform, count, begin)?;
     for host in old {
-        wait("a removed coordinator stops by itself", SOON, || {
+        wait("a removed coordinator exits", SOON, || {
             let unit = host.unit_status(UNIT)?;
             ensure!(unit.state == UnitState::Off, "{} on {}: {:?}", unit.name, host.name(), unit.state);
             Ok(())

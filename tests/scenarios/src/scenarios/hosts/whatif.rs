@@ -241,7 +241,7 @@ struct Seen {
     /// The number of original members that still serve.
     copies: usize,
     /// The time until all lost members were replaced, if they were.
-    anew: Option<Millis>,
+    replaced: Option<Millis>,
 }
 
 impl Loss<'_> {
@@ -295,7 +295,7 @@ impl Loss<'_> {
             reads: one.reader.reads().is_ok_and(|all| is_recent(&all)),
             copies: left.into_iter().filter(|member| serves(member)).count(),
             // Nothing is replaced without a quorum.
-            anew: now.and_then(|now| made_anew(&lost, now)).map(|at| at.since(since)),
+            replaced: now.and_then(|now| replaced_at(&lost, now)).map(|at| at.since(since)),
         })
     }
 
@@ -313,7 +313,7 @@ impl Loss<'_> {
             reads: Some(Cell::new(flow(said.reads), flow(seen.reads))),
             copies_left: Some(Cell::new(&said.copies_left.to_string(), &seen.copies.to_string())),
             one_more: Cell::unseen(bearing(said.bears_another)),
-            whole_again: (!said.repair.is_empty()).then(|| whole_again(&said.repair, seen.anew)),
+            whole_again: (!said.repair.is_empty()).then(|| whole_again(&said.repair, seen.replaced)),
         }
     }
 }
@@ -321,8 +321,8 @@ impl Loss<'_> {
 impl Seen {
     fn is_as_said(&self, said: &LossView) -> bool {
         let serves = (self.writes, self.reads) == (said.writes, said.reads);
-        let anew = due(&said.repair).is_some_and(|due| due <= REPLACE_AFTER);
-        serves && self.copies == said.copies_left as usize && self.anew.is_some() == anew
+        let replaced = due(&said.repair).is_some_and(|due| due <= REPLACE_AFTER);
+        serves && self.copies == said.copies_left as usize && self.replaced.is_some() == replaced
     }
 }
 
@@ -332,7 +332,7 @@ fn is_recent(times: &[u64]) -> bool {
 }
 
 /// When the last replacement of these members started, or `None` if one has no ready replacement.
-fn made_anew(lost: &[&MemberView], now: &ServiceView) -> Option<Timestamp> {
+fn replaced_at(lost: &[&MemberView], now: &ServiceView) -> Option<Timestamp> {
     let successor = |old: &&MemberView| {
         let new = now.members.iter().find(|m| m.slot == old.slot && m.member != old.member && m.ready)?;
         new.running_since
@@ -349,13 +349,13 @@ fn due(said: &str) -> Option<Millis> {
 }
 
 /// Compares the predicted repair with the observed one. Recovery on the host's return is checked in `kill`.
-fn whole_again(said: &str, anew: Option<Millis>) -> Cell {
-    let seen = anew.map_or_else(|| "with its host".to_owned(), |took| format!("elsewhere, after {took}"));
+fn whole_again(said: &str, replaced: Option<Millis>) -> Cell {
+    let seen = replaced.map_or_else(|| "with its host".to_owned(), |took| format!("elsewhere, after {took}"));
     match due(said) {
         // The hosts return before this delay ends.
         Some(due) if due > REPLACE_AFTER => Cell::unseen(said),
-        Some(due) => Cell::judged(said, seen, anew.is_some_and(|took| took >= due)),
-        None => Cell::judged(said, seen, anew.is_none()),
+        Some(due) => Cell::judged(said, seen, replaced.is_some_and(|took| took >= due)),
+        None => Cell::judged(said, seen, replaced.is_none()),
     }
 }
 
@@ -371,14 +371,14 @@ mod tests {
 
     #[test]
     fn a_repair_is_where_and_not_before_it_was_said() {
-        let cell = |said: &str, anew: Option<u64>| whole_again(said, anew.map(Millis)).to_string();
+        let cell = |said: &str, replaced: Option<u64>| whole_again(said, replaced.map(Millis)).to_string();
         let (host, soon) = ("when the host returns", "elsewhere, after 5s");
         assert_eq!(cell(host, None), "when the host returns / with its host");
         assert_eq!(cell(soon, Some(12_300)), "elsewhere, after 5s / elsewhere, after 12.3s");
         assert_eq!(cell("elsewhere, after 15m", None), "elsewhere, after 15m / not seen");
         let wrong = [(host, Some(12_300)), (soon, Some(4_000)), (soon, None), ("elsewhere, at once", None)];
-        for (said, anew) in wrong {
-            assert!(cell(said, anew).ends_with("WRONG"), "{said}: {anew:?}");
+        for (said, replaced) in wrong {
+            assert!(cell(said, replaced).ends_with("WRONG"), "{said}: {replaced:?}");
         }
     }
 }

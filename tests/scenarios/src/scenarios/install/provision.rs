@@ -66,7 +66,7 @@ pub(crate) fn empty_testbed(platform: &Platform) -> Result<Testbed> {
 }
 
 /// The same, but the new hosts also have the images of the selected scenarios.
-pub(super) fn seeded_testbed(platform: &Platform) -> Result<Testbed> {
+pub(crate) fn seeded_testbed(platform: &Platform) -> Result<Testbed> {
     let mut config = empty_testbed(platform)?.config().clone();
     config.flavor.seeded = true;
     let testbed = Testbed::new(config)?;

@@ -69,7 +69,7 @@ fn hosts_lost(platform: &Platform) -> Result<Value> {
     for member in &lost {
         platform.testbed.host(member.host.as_str())?.kill()?;
     }
-    let shown = begun_anew(platform, lost[0].host.as_str());
+    let shown = bootstrap_again(platform, lost[0].host.as_str());
     // The hosts return after their members were replaced.
     for member in &lost {
         platform.testbed.start(member.host.as_str())?;
@@ -85,7 +85,7 @@ fn hosts_lost(platform: &Platform) -> Result<Value> {
 }
 
 /// Confirms the bootstrap, and waits until the service is healthy on other hosts.
-fn begun_anew(platform: &Platform, lost_host: &str) -> Result<Value> {
+fn bootstrap_again(platform: &Platform, lost_host: &str) -> Result<Value> {
     let begin = Instant::now();
     let question = asked(platform, &["mariadb-volumes-excluded"], lost_host)?;
     let asked_s = begin.elapsed().as_secs_f64();

@@ -104,7 +104,7 @@ fn torn(platform: &Platform) -> Result<Value> {
         ensure!(!nodes.contains('['), "slot {slot}: {nodes}");
         Ok(())
     })?;
-    let mended = begin.elapsed().as_secs_f64();
+    let repaired = begin.elapsed().as_secs_f64();
     let all = members(platform)?;
     let owner = Server::new(platform, master_of(&all, 1)?)?;
     let gets: Vec<String> = (0..KEYS).map(|number| format!("GET {{{tag}}}{number}")).collect();
@@ -113,12 +113,12 @@ fn torn(platform: &Platform) -> Result<Value> {
     ensure!(there == KEYS, "{there} of {KEYS} keys of the torn hash slot are left: {said}");
     let operations: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
     // The repair may be part of the drill's operation.
-    let mended_by = |op: &&OperationView| {
+    let repaired_by = |op: &&OperationView| {
         op.log.iter().any(|(_, line)| line.contains("repairing an interrupted hash slot migration"))
     };
-    let by = operations.iter().find(mended_by).context("nobody mended it")?.kind.clone();
+    let by = operations.iter().find(repaired_by).context("no operation repaired it")?.kind.clone();
     let mut samples = finish(platform, writer, 200, 60_000)?;
-    samples["mended_after_drill_s"] = json!(mended);
-    samples["mended_by"] = json!(by);
+    samples["repaired_after_drill_s"] = json!(repaired);
+    samples["repaired_by"] = json!(by);
     Ok(samples)
 }

@@ -12,8 +12,6 @@ use crate::scenarios::backups::recover;
 use crate::scenarios::gateway::https::Client;
 use crate::scenarios::install::provision::succeeded;
 
-const IMAGES: [&str; 6] = ["backup", "backup-postgres-17", "etcd", "haproxy-3", "postgres-17", "traefik"];
-
 /// Deploys a third version, destroys the hosts and the operator's images, and recovers on empty hosts.
 pub fn run(site: Site<'_>, notes: &str) -> Result<Value> {
     let Site { platform, reader, pebble, mut repository, hosts } = site;
@@ -29,8 +27,7 @@ pub fn run(site: Site<'_>, notes: &str) -> Result<Value> {
     fs::copy(pebble.root(), &root)?;
     drop(pebble);
     reader.finish()?;
-    let platform =
-        step("all hosts are destroyed", || recover::start_over(platform, &mut repository, 3, &IMAGES))?;
+    let platform = step("all hosts are destroyed", || recover::start_over(platform, &mut repository, 3))?;
     let command =
         recover::command(&platform, &repository, &platform.hosts()?, &repository.file("passphrase"));
     step("muster recover", || platform.cli.run(&recover::words(&command)))?;
