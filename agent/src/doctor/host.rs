@@ -15,6 +15,7 @@ use crate::network::command::run;
 use crate::network::filter::Ruleset;
 use crate::network::names::DEVICE;
 use crate::network::routes::{self, Route};
+use crate::storage::disk::Disk;
 
 /// Timeout for connecting to a coordinator.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -24,10 +25,6 @@ const YEAR_MIN_S: u64 = 1_767_225_600;
 
 /// A clock after this moment (2100-01-01) is wrong too.
 const YEAR_MAX_S: u64 = 4_102_444_800;
-
-/// Free space below which a host gets no new work, and below which nothing can be written safely, in percent.
-const FREE_WARN: u64 = 15;
-const FREE_FAIL: u64 = 5;
 
 /// The default VPC of an AWS account, and the prefix length of its subnet in each availability zone.
 const AWS_DEFAULT_VPC: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(172, 31, 0, 0), 16);
@@ -194,8 +191,9 @@ pub async fn clock() -> Finding {
 /// Free space where the agent keeps its state and the members' data.
 pub fn disk(dir: &Path) -> Finding {
     let existing = dir.ancestors().find(|dir| dir.exists()).unwrap_or_else(|| Path::new("/"));
-    let stat = match rustix::fs::statvfs(existing) {
-        Ok(stat) if stat.f_blocks > 0 => stat,
+    let disk = Disk::new(existing);
+    let fill = match disk.fill() {
+        Ok(fill) if fill.bytes > 0 => fill,
         Ok(_) => {
             return Finding::warn(
                 "disk",
@@ -203,19 +201,19 @@ pub fn disk(dir: &Path) -> Finding {
                 "use a real disk",
             );
         }
-        Err(error) => {
-            return Finding::fail("disk", format!("{}: {error}", existing.display()), "check the mount");
-        }
+        Err(error) => return Finding::fail("disk", error, "check the mount"),
     };
-    let free = stat.f_bavail.saturating_mul(100) / stat.f_blocks;
-    let gib = stat.f_bavail.saturating_mul(stat.f_frsize) >> 30;
-    let text = format!("{free} % ({gib} GiB) free at {}", existing.display());
-    match free {
-        ..FREE_FAIL => Finding::fail("disk", text, "free up disk space; no new member starts on this host"),
-        FREE_FAIL..FREE_WARN => {
-            Finding::warn("disk", text, "free up disk space; below 15 % no new member is placed on this host")
-        }
-        _ => Finding::ok("disk", text),
+    let (space, gib, inodes) = (fill.free_percent(), fill.free >> 30, 100 - fill.inodes_percent);
+    let text = format!(
+        "{space} % ({gib} GiB) of the space and {inodes} % of the inodes free at {}",
+        existing.display()
+    );
+    if fill.full() {
+        Finding::fail("disk", text, "free up disk space; no new member starts on this host")
+    } else if disk.condition(fill).is_some() {
+        Finding::warn("disk", text, "free up disk space; below 15 % no new member is placed on this host")
+    } else {
+        Finding::ok("disk", text)
     }
 }
 
