@@ -140,7 +140,6 @@ pub fn end(writers: Vec<(String, Writer)>, may_lose: &[String]) -> Result<Value>
         judge_losses_within(most, &summary, 20).with_context(|| name.clone())?;
         acked.insert(name, json!({
             "acked": summary["acked"], "lost": summary["acked_lost_count"], "max_gap_ms": summary["max_gap_ms"],
-            "gaps": summary["gaps"],
         }));
     }
     Ok(Value::Object(acked))

@@ -9,7 +9,6 @@ use serde_json::{Map, Value, json};
 
 use super::platform::{end, spec, wait_whole, writers};
 use crate::platform::Platform;
-use crate::scenarios::postgres::update::judge_gaps;
 use crate::specs;
 use crate::suite::Scenario;
 
@@ -66,9 +65,6 @@ fn rolls_back(platform: &Platform) -> Result<Value> {
     let back = begin.elapsed().as_secs_f64();
     sleep(Duration::from_secs(2));
     let writes = end(writers, &[])?;
-    for service in before.services.iter().filter(|service| service.kind.as_str() == "postgres") {
-        judge_gaps(&writes[service.name.as_str()], 1)?;
-    }
     let operations: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
     let mut reasons = Map::new();
     for (name, _) in writes.as_object().context("no writes")? {

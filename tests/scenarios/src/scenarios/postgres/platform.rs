@@ -180,6 +180,7 @@ pub const SCENARIOS: &[Scenario] = &[
     s::postgres::sync_modes::ASYNCHRONOUS,
     s::install::uninstall::UNINSTALL,
     s::postgres::operations::RESTART_ASKED,
+    s::postgres::operations::ROLLS_BACK,
     s::postgres::operations::RECLONE,
     s::postgres::operations::LATE_LEADER,
     s::postgres::operations::REWIND_FAILED,
