@@ -60,20 +60,17 @@ pub fn run(service: &str, change: Change, lost: Option<u64>) -> Result<u64, Stri
     Ok(world.state.index.0 - begun)
 }
 
-/// Replaces the first member, in up to three attempts. Replacing an S3 member pauses if an object that was written while the member was
-/// being fenced cannot be healed without it; the simulated operator then cancels.
+/// Replaces the first member.
 fn replace(world: &mut World, service: &str) -> Result<(), String> {
     let first = |world: &World| -> Option<(Slot, MemberId)> {
         world.state.members_of(&name(service)).into_values().next().map(|(id, row)| (row.slot.clone(), id))
     };
     let (slot, before) = first(world).ok_or("it has no members")?;
-    for _ in 0..3 {
-        let kind = OperationKind::Replace { slot: slot.index, confirm_lost: false };
-        world.enter(CommandKind::StartOperation { service: name(service), kind, seen: None });
-        until_converged(world)?;
-        if first(world).is_some_and(|(_, now)| now != before) {
-            return Ok(());
-        }
+    let kind = OperationKind::Replace { slot: slot.index, confirm_lost: false };
+    world.enter(CommandKind::StartOperation { service: name(service), kind, seen: None });
+    until_converged(world)?;
+    if first(world).is_some_and(|(_, now)| now != before) {
+        return Ok(());
     }
     let last = world.state.events.iter().rev().take(12).rev();
     let history: String =

@@ -6,6 +6,7 @@ use super::*;
 use crate::kind::ProcedureStep;
 use crate::model::procedure::{Procedure, ProcedureProgress};
 use crate::reconcile::{Turn, step_of};
+use crate::state::command::Verb;
 use crate::state::{Member, OperationKind, Phase};
 
 const PATIENCE: Millis = Millis::seconds(1_200);
@@ -95,14 +96,29 @@ fn no_server_is_retired_until_every_host_confirms_the_fence() {
 }
 
 #[test]
-fn a_server_that_serves_is_replaced_in_the_same_way() {
+fn a_server_that_serves_is_stopped_before_it_is_fenced() {
     let mut world = files();
     let (old, _) = server(&world, 2);
     let kind = OperationKind::Replace { slot: 2, confirm_lost: false };
     let reply = world.must(CommandKind::StartOperation { service: name("files"), kind, seen: None });
+    world.run_until("fenced", |state| state.members[&old].shut_out.is_some());
+    assert!(world.state.members[&old].seen().is_some_and(|seen| !seen.running));
     given_up(&mut world, old);
     assert_eq!(world.await_end(reply.operation.unwrap().0), OperationState::Done);
     assert_ne!(server(&world, 2).0, old);
+}
+
+#[test]
+fn a_cancelled_replacement_starts_and_unfences_the_server() {
+    let mut world = files();
+    let (old, _) = server(&world, 2);
+    let kind = OperationKind::Replace { slot: 2, confirm_lost: false };
+    let reply = world.must(CommandKind::StartOperation { service: name("files"), kind, seen: None });
+    world.run_until("fenced", |state| state.members[&old].shut_out.is_some());
+    world.must(CommandKind::SteerOperation { operation: reply.operation.unwrap(), verb: Verb::Cancel });
+    world.run_for(Millis::seconds(60));
+    assert!(all_ready(&world.state));
+    assert_eq!((server(&world, 2).0, refusing(&world.state, old)), (old, 0));
 }
 
 #[test]

@@ -94,7 +94,10 @@ fn is_stopped_by(state: &State, name: &Name, operation: &Operation) -> bool {
     let family =
         crate::facts::serving_family(state, state.root(name)).filter(|(_, row)| jobs::policy(row).is_none());
     let mut members = family.flat_map(|(name, _)| state.members_of(name).into_values());
-    let is_parked = |row: &Member| row.parked && state.hosts.get(&row.host).is_some_and(Host::is_up);
+    // A fenced member was stopped only for its own replacement.
+    let is_parked = |row: &Member| {
+        row.parked && row.shut_out.is_none() && state.hosts.get(&row.host).is_some_and(Host::is_up)
+    };
     let stops = match &operation.step {
         Step::Swap(step) => !matches!(step, SwapStep::Stage { .. } | SwapStep::Start | SwapStep::Load),
         Step::Upgrade(step) => !step.is_serving(),

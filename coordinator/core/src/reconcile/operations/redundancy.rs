@@ -52,7 +52,7 @@ pub fn check_other_services(turn: &Turn<'_>, service: &Name, member: MemberId) -
 
 /// The member that an operation has temporarily taken out of service. `Some(None)` means that its slot may be empty.
 fn disrupted(state: &State, operation: &Operation) -> Option<Option<MemberId>> {
-    let out = |id| state.members.get(id).is_none_or(|member| member.shut_out.is_some());
+    let out = |id| state.members.get(id).is_none_or(|member| member.parked || member.shut_out.is_some());
     // A nested procedure returns to the step that it interrupted.
     let step = match &operation.step {
         Step::Procedure { then, .. } => then.as_ref(),

@@ -49,6 +49,11 @@ pub fn replace(
         let candidate = kind.switchover_candidate(facts, slot);
         return if turn.backoff_elapsed() { switchover::begin(turn, facts, kind, candidate) } else { None };
     }
+    let title = format!("{}/{slot}", facts.name);
+    let must_stop = must_stop(facts, kind, old);
+    if must_stop && !old.started {
+        return turn.wait(span, &reason::stopping(&title, &old.host_name));
+    }
     let allowed = may_replace(turn.state, facts, kind, old.member, confirm_lost);
     // Replacing a lost member uses up no redundancy, so it does not wait for the operations of other services.
     let is_lost = old.lost || turn.state.hosts.get(&old.host).is_some_and(|host| !host.is_up());
@@ -59,7 +64,6 @@ pub fn replace(
         let asked = turn.answer().is_some();
         return if asked { Some(turn.to(Step::Choose, Some(span), why)) } else { turn.wait(span, &why) };
     }
-    let title = format!("{}/{slot}", facts.name);
     if can_overlap(turn.state, facts, kind, old) {
         let status = reason::keeping_old(&title, &old.host_name);
         let next = turn.to(Step::Choose, Some(span), status);
@@ -75,6 +79,10 @@ pub fn replace(
             answer => return check_guard(turn, facts, old, guard, answer.flatten()),
         }
     }
+    if must_stop {
+        let next = turn.to(Step::Choose, Some(span), reason::stopping(&title, &old.host_name));
+        return Some(next.with_acts(facts.name, vec![Act::Stop { member: old.member }]));
+    }
     let (service, row) = (turn.state.services.get(facts.name)?, turn.state.members.get(&old.member)?);
     let lost = confirm_lost && !old.host_up;
     let act = abandon_member(service, old.member, row, "it is being replaced".to_owned(), lost);
@@ -85,6 +93,13 @@ pub fn replace(
     };
     let next = turn.to(Step::Choose, Some(span), status).with_acts(facts.name, vec![act]);
     Some(Advance { todo: gone.then(Vec::new), ..next })
+}
+
+/// Whether the member must stop before it is fenced. Hosts apply a fence one after another, so a member that still serves could
+/// store a write with only some of its peers, which could not be repaired without it.
+fn must_stop(facts: &ServiceFacts<'_>, kind: &dyn Kind, old: &MemberFacts) -> bool {
+    let may_write = old.seen.as_ref().is_some_and(|seen| if old.started { seen.ready } else { seen.running });
+    kind.policy(facts.spec).fences_lost_members && old.shut_out.is_none() && old.host_up && may_write
 }
 
 /// Whether the old member can keep serving while its replacement starts, so that no redundancy is lost.

@@ -7,6 +7,7 @@ use muster_model::ids::{MemberId, Name, Slot};
 muster_model::reasons! {
     "replace-keeping-old-member" fn keeping_old(member: &str, host: &Name) =>
         "keeping {member} on {host} running until its replacement is ready";
+    "replace-stopping" fn stopping(member: &str, host: &Name) => "stopping {member} on {host} before it is fenced";
     "replace-fencing" fn fencing(member: &str, host: &Name) => "fencing {member} on {host}";
     "replace-removing" fn removing(member: &str, host: &Name) => "removing {member} from {host}";
     "replace-checking-guard" fn checking_guard(member: &str, guard: &str) =>
