@@ -102,7 +102,7 @@ fn a_server_that_serves_is_stopped_before_it_is_fenced() {
     let kind = OperationKind::Replace { slot: 2, confirm_lost: false };
     let reply = world.must(CommandKind::StartOperation { service: name("files"), kind, seen: None });
     world.run_until("fenced", |state| state.members[&old].shut_out.is_some());
-    assert!(world.state.members[&old].seen().is_some_and(|seen| !seen.running));
+    assert!(world.state.members[&old].observed.as_ref().is_some_and(|seen| seen.stopped && !seen.running));
     given_up(&mut world, old);
     assert_eq!(world.await_end(reply.operation.unwrap().0), OperationState::Done);
     assert_ne!(server(&world, 2).0, old);
