@@ -122,6 +122,30 @@ fn a_cancelled_replacement_starts_and_unfences_the_server() {
 }
 
 #[test]
+fn a_stopped_server_returns_to_service_if_another_host_fails() {
+    let mut world = files();
+    let (old, _) = server(&world, 2);
+    let kind = OperationKind::Replace { slot: 2, confirm_lost: false };
+    let reply = world.must(CommandKind::StartOperation { service: name("files"), kind, seen: None });
+    world.run_until("fenced", |state| refusing(state, old) == 2);
+    let other = number_of(&server(&world, 1).1.host);
+    world.down(other);
+    world.run_for(Millis::seconds(10));
+    let row = &world.state.members[&old];
+    assert!(
+        row.shut_out.is_none() && row.seen().is_some_and(|seen| seen.running),
+        "it is still stopped or fenced"
+    );
+    assert_eq!(world.operation(reply.operation.unwrap().0).status.code(), "replace-aborted");
+
+    // If the host was only unreachable, no server has been lost.
+    world.up(other, "boot-2");
+    world.run_for(Millis::seconds(60));
+    assert!(all_ready(&world.state));
+    assert_eq!((server(&world, 2).0, refusing(&world.state, old)), (old, 0));
+}
+
+#[test]
 fn of_two_lost_servers_only_the_first_replacement_needs_confirmation() {
     let mut world = servers(5, 7);
     let lost = [1, 2].map(|slot| server(&world, slot));

@@ -72,6 +72,20 @@ fn another_services_last_spare_is_awaited_while_its_operation_runs() {
 }
 
 #[test]
+fn a_wait_for_another_service_does_not_use_up_the_deadline() {
+    let mut world = services(2);
+    take_other(&mut world);
+    let (id, _) = world.state.holder(&name("one")).unwrap();
+    world.state.operations.get_mut(&id).unwrap().deadline = Some(world.now);
+    for command in reconcile::run(&world.state, world.now) {
+        world.must(command.what);
+    }
+    let waiting = world.operation(id.0);
+    assert_eq!(waiting.status.code(), "redundancy-in-use");
+    assert_eq!((&waiting.needs_operator, waiting.deadline), (&None, None));
+}
+
+#[test]
 fn services_with_another_spare_or_with_none_at_all_do_not_wait_for_each_other() {
     for members in [1, 3] {
         let mut world = services(members);

@@ -61,7 +61,7 @@ fn next(turn: &Turn<'_>) -> Option<Advance> {
     if turn.operation.cancel {
         return dispatch(turn);
     }
-    if let Some(end) = confirm::superseded_restart(turn) {
+    if let Some(end) = confirm::superseded_restart(turn).or_else(|| replace::abort(turn)) {
         return Some(end);
     }
     let urgent = procedure::start_nested(turn).or_else(|| confirm::roll_back_failed_settings(turn));
@@ -389,8 +389,8 @@ fn renew(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member: Mem
         Some(Err(why)) => Some(update::no_room_beside(&turn.state.members.get(&member)?.slot, why)),
         None => None,
     };
-    if let Err(why) = may_disrupt(turn, facts, kind, member) {
-        return turn.wait(span, &why);
+    if let Err(blocked) = may_disrupt(turn, facts, kind, member) {
+        return blocked.wait(turn);
     }
     if let ControlFlow::Break(wait) = surge::drain(turn, member) {
         return wait;
@@ -409,7 +409,7 @@ fn may_disrupt(
     facts: &ServiceFacts<'_>,
     kind: &dyn Kind,
     member: MemberId,
-) -> Result<(), Reason> {
+) -> Result<(), redundancy::Blocked> {
     let blocked = blocked_members(turn.state, facts).any(|row| row.member == member);
     if blocked && kind.stops_on_purpose(facts, member) {
         return redundancy::check_other_services(turn, facts.name, member);

@@ -10,28 +10,48 @@ use super::reason::step as reason;
 use super::step::Turn;
 use crate::facts::{kind_of, service_facts};
 use crate::reconcile::reason::stop_guard_failed;
+use crate::state::command::Advance;
 use crate::state::{Host, Member, Operation, OperationKind, State, Step};
+
+/// Why a member may not be stopped yet.
+pub enum Blocked {
+    /// By the state of its own service.
+    Service(Reason),
+    /// By the operation of another service.
+    Operation(Reason),
+}
+
+impl Blocked {
+    /// Stays in the current step. A wait for another operation has no deadline: it is no failure of this service, and it ends
+    /// at the latest when that operation misses its own deadline.
+    pub fn wait(&self, turn: &Turn<'_>) -> Option<Advance> {
+        match self {
+            Self::Service(why) => turn.wait(turn.policy().deadline.0, why),
+            Self::Operation(why) => turn.show(why),
+        }
+    }
+}
 
 /// Checks that `member` may be stopped temporarily, given the operations of other services. A serving member must also
 /// wait for any peer whose stop is blocked by its guard, because that stop can happen at any moment.
-pub fn may_disrupt(turn: &Turn<'_>, service: &Name, member: MemberId) -> Result<(), Reason> {
+pub fn may_disrupt(turn: &Turn<'_>, service: &Name, member: MemberId) -> Result<(), Blocked> {
     // A member with an unknown status may be serving.
     let serves = |row: &Member| row.observed.as_ref().is_none_or(|seen| seen.ready);
     let mut others = turn.state.members_of(service).into_values().filter(|(id, _)| *id != member);
     if turn.state.members.get(&member).is_some_and(serves)
         && let Some(blocked) = others.find_map(|(_, row)| Some(stop_guard_failed(&row.slot, row.refused()?)))
     {
-        return Err(blocked);
+        return Err(Blocked::Service(blocked));
     }
     let is_up = |row: &Member| turn.state.hosts.get(&row.host).is_some_and(Host::is_up);
     if turn.state.members.get(&member).is_some_and(|row| is_up(row) && serves(row)) {
-        super::host_loss::may_stop(turn, service, member)?;
+        super::host_loss::may_stop(turn, service, member).map_err(Blocked::Service)?;
     }
     check_other_services(turn, service, member)
 }
 
 /// Like [`may_disrupt`], but considers only the operations of other services.
-pub fn check_other_services(turn: &Turn<'_>, service: &Name, member: MemberId) -> Result<(), Reason> {
+pub fn check_other_services(turn: &Turn<'_>, service: &Name, member: MemberId) -> Result<(), Blocked> {
     if !lacks_redundancy(turn.state, service, Some(member), turn.now) {
         return Ok(());
     }
@@ -44,14 +64,18 @@ pub fn check_other_services(turn: &Turn<'_>, service: &Name, member: MemberId) -
         if let Some(disrupted) = disrupted(turn.state, other)
             && lacks_redundancy(turn.state, &other.service, disrupted, turn.now)
         {
-            return Err(reason::redundancy_in_use(*id, other.kind.title(), &other.service));
+            return Err(Blocked::Operation(reason::redundancy_in_use(
+                *id,
+                other.kind.title(),
+                &other.service,
+            )));
         }
     }
     Ok(())
 }
 
 /// The member that an operation has temporarily taken out of service. `Some(None)` means that its slot may be empty.
-fn disrupted(state: &State, operation: &Operation) -> Option<Option<MemberId>> {
+pub fn disrupted(state: &State, operation: &Operation) -> Option<Option<MemberId>> {
     let out = |id| state.members.get(id).is_none_or(|member| member.parked || member.shut_out.is_some());
     // A nested procedure returns to the step that it interrupted.
     let step = match &operation.step {

@@ -7,8 +7,10 @@ use muster_model::observed::TaskOutcome;
 use muster_model::plan::Guard;
 use muster_model::reason::{Reason, Signal};
 use muster_model::time::{Millis, Timestamp};
+use muster_model::view::HealthWord;
 
 use super::reason::replace as reason;
+use super::redundancy::Blocked;
 use super::step::Turn;
 use super::{redundancy, surge, switchover};
 use crate::facts::{kind_of, layout_of, mass_failure_hold, prerequisites, service_facts};
@@ -55,14 +57,19 @@ pub fn replace(
         return turn.wait(span, &reason::stopping(&title, &old.host_name));
     }
     let allowed = may_replace(turn.state, facts, kind, old.member, confirm_lost);
-    // Replacing a lost member uses up no redundancy, so it does not wait for the operations of other services.
-    let is_lost = old.lost || turn.state.hosts.get(&old.host).is_some_and(|host| !host.is_up());
+    // A member that is already out of service uses up no redundancy. If it waited, two replacements could wait for each other.
+    let is_out = old.lost
+        || turn.state.hosts.get(&old.host).is_some_and(|host| !host.is_up())
+        || redundancy::disrupted(turn.state, turn.operation).is_some();
     let may_disrupt =
-        |()| if is_lost { Ok(()) } else { redundancy::may_disrupt(turn, facts.name, old.member) };
-    if let Err(why) = allowed.and_then(may_disrupt) {
+        |()| if is_out { Ok(()) } else { redundancy::may_disrupt(turn, facts.name, old.member) };
+    if let Err(blocked) = allowed.map_err(Blocked::Service).and_then(may_disrupt) {
+        if turn.answer().is_none() {
+            return blocked.wait(turn);
+        }
         // Discard the guard check: its result would be stale after the wait.
-        let asked = turn.answer().is_some();
-        return if asked { Some(turn.to(Step::Choose, Some(span), why)) } else { turn.wait(span, &why) };
+        let (Blocked::Service(why) | Blocked::Operation(why)) = blocked;
+        return Some(turn.to(Step::Choose, Some(span), why));
     }
     if can_overlap(turn.state, facts, kind, old) {
         let status = reason::keeping_old(&title, &old.host_name);
@@ -100,6 +107,27 @@ pub fn replace(
 fn must_stop(facts: &ServiceFacts<'_>, kind: &dyn Kind, old: &MemberFacts) -> bool {
     let may_write = old.seen.as_ref().is_some_and(|seen| if old.started { seen.ready } else { seen.running });
     kind.policy(facts.spec).fences_lost_members && old.shut_out.is_none() && old.host_up && may_write
+}
+
+/// Ends a replacement that has stopped a working member, if a peer has failed since. The member is then unfenced and started.
+pub fn abort(turn: &Turn<'_>) -> Option<Advance> {
+    let (state, operation) = (turn.state, turn.operation);
+    let OperationKind::Replace { .. } = operation.kind else { return None };
+    let stopped = operation.todo.iter().find(|id| state.members.get(id).is_some_and(|row| row.parked))?;
+    let facts = service_facts(state, &operation.service, turn.now)?;
+    let kind = kind_of(state.services.get(facts.name)?)
+        .filter(|kind| kind.policy(facts.spec).fences_lost_members)?;
+    let old =
+        facts.members.iter().find(|member| member.member == *stopped && member.host_up && !member.lost)?;
+    // A single failed health check is not enough.
+    let has_failed = |peer: &&MemberFacts| {
+        !peer.host_up
+            || peer.lost
+            || peer.seen.as_ref().is_some_and(|seen| !seen.ready && seen.failure.is_some())
+                && kind.health(&facts).word == HealthWord::Down
+    };
+    let peer = facts.members.iter().filter(|peer| peer.member != old.member).find(has_failed)?;
+    Some(turn.end(Outcome::Failed, reason::aborted(&title(&facts, old), &title(&facts, peer))))
 }
 
 /// Whether the old member can keep serving while its replacement starts, so that no redundancy is lost.

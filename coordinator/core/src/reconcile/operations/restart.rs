@@ -60,8 +60,8 @@ pub fn restart(
         let why = reason::restart_blocked(facts.name, next.slot, turn.root());
         return Some(turn.end(Outcome::Failed, why));
     }
-    if !is_stuck && let Err(why) = redundancy::may_disrupt(turn, facts.name, next.member) {
-        return turn.wait(policy.deadline.0, &why);
+    if !is_stuck && let Err(blocked) = redundancy::may_disrupt(turn, facts.name, next.member) {
+        return blocked.wait(turn);
     }
     if let ControlFlow::Break(wait) = surge::drain(turn, next.member) {
         return wait;

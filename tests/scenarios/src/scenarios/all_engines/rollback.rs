@@ -71,6 +71,9 @@ fn rolls_back(platform: &Platform) -> Result<Value> {
         let updates = operations.iter().filter(|op| op.service.as_str() == name && op.kind == "update");
         let last = updates.max_by_key(|op| op.id).with_context(|| format!("no update of {name}"))?;
         ensure!(last.state == OperationState::RolledBack, "{name} is {:?}: {}", last.state, last.step);
+        // S3 tests an image before any member gets it.
+        let is_tried = last.failure.is_some() || last.step.contains(specs::S3_BROKEN);
+        ensure!(is_tried, "{name} did not try its image: {}", last.step);
         reasons.insert(name.clone(), json!(last.step));
     }
     platform.apply(&spec(platform)?)?;
