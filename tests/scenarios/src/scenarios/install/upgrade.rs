@@ -1,4 +1,4 @@
-//! Upgrades and downgrades of Muster's binaries, host by host, under writes to every engine.
+//! Upgrades and downgrades of Muster's binaries, host by host, under writes.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -28,11 +28,20 @@ use crate::suite::{Effect, Scenario, Tier};
 use crate::writer::judge_losses;
 use crate::{releases, specs};
 
+pub const POSTGRES: &[Scenario] = &[Scenario {
+    name: "upgrade",
+    what: "a platform of the previous release is upgraded manually, host by host, under writes to PostgreSQL, and no container restarts",
+    tier: Tier::Commit,
+    runs: 3,
+    effect: Effect::Spends,
+    act: upgrade,
+    ..Scenario::DEFAULT
+}];
+
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "upgrade",
+        name: "all-engines-upgrade",
         what: "a platform of the previous release is upgraded manually, host by host, under writes to every engine, and no container restarts",
-        tier: Tier::Commit,
         images: IMAGES,
         runs: 3,
         effect: Effect::Spends,
@@ -114,8 +123,17 @@ pub fn exchange_all(platform: &Platform) -> Result<()> {
 
 /// The platform with every engine, created by the previous release.
 pub fn prepare(platform: &Platform) -> Result<()> {
-    boot_earlier(platform, "previous")?;
-    platform.apply(&specs::platform(&platform.settings, &[SERVICES.to_owned()]))?;
+    create_earlier(platform, "previous", SERVICES)
+}
+
+/// The same with PostgreSQL alone, for which unoptimized binaries are fast enough.
+pub fn prepare_postgres(platform: &Platform) -> Result<()> {
+    create_earlier(platform, "previous-unoptimized", "  db: { kind: postgres }\n")
+}
+
+fn create_earlier(platform: &Platform, version: &str, services: &str) -> Result<()> {
+    boot_earlier(platform, version)?;
+    platform.apply(&specs::platform(&platform.settings, &[services.to_owned()]))?;
     wait_whole(platform).map(drop)
 }
 
