@@ -136,7 +136,7 @@ fn a_stopped_server_returns_to_service_if_another_host_fails() {
         row.shut_out.is_none() && row.seen().is_some_and(|seen| seen.running),
         "it is still stopped or fenced"
     );
-    assert_eq!(world.operation(reply.operation.unwrap().0).status.code(), "replace-aborted");
+    assert_eq!(world.operation(reply.operation.unwrap().0).state(), OperationState::Failed);
 
     // If the host was only unreachable, no server has been lost.
     world.up(other, "boot-2");

@@ -4,11 +4,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use muster_model::ids::Slot;
 use muster_model::view::{ExplainView, MemberView, PlatformView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::platform::{IMAGES, end, wait_whole, writers};
+use crate::cli::code_in;
 use crate::platform::Platform;
 use crate::scenarios::hosts::replacement::{family, victim};
 use crate::suite::Scenario;
@@ -31,6 +33,21 @@ fn on<'a>(status: &'a PlatformView, host: &'a Host) -> impl Iterator<Item = &'a 
     members.filter(|member| member.host.as_str() == host.name() && member.state != "retiring")
 }
 
+/// Drains a host and returns the members that stay. The command must then fail, and give a reason for each.
+pub fn drain_host(platform: &Platform, host: &Host) -> Result<Vec<Slot>> {
+    let out = platform.cli.output(&["-o", "json", "--yes", "host", "drain", host.name()])?;
+    let printed = String::from_utf8_lossy(&out.stdout);
+    let left: Vec<Slot> = on(&platform.status()?, host).map(|member| member.slot.clone()).collect();
+    let explained: ExplainView = platform.cli.json(&["explain", host.name()])?;
+    for slot in left.iter().map(Slot::to_string) {
+        let has_reason = explained.members.iter().any(|member| member.stays && member.text.contains(&slot));
+        ensure!(has_reason && printed.contains(&slot), "{slot} stays without a reason: {out:?}");
+    }
+    ensure!(out.status.success() == left.is_empty(), "{left:?} stay: {out:?}");
+    ensure!(left.is_empty() || code_in(&out).as_deref() == Some("drain-incomplete"), "{out:?}");
+    Ok(left)
+}
+
 fn drain(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
     let status = wait_whole(platform)?;
@@ -42,21 +59,12 @@ fn drain(platform: &Platform) -> Result<Value> {
     let writers = writers(platform, client)?;
     sleep(BEFORE);
     let begin = Instant::now();
-    let out = platform.cli.output(&["--yes", "host", "drain", host.name()])?;
+    let left = drain_host(platform, host);
     let took = begin.elapsed().as_secs_f64();
-    let said = format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
-    let after = platform.status()?;
-    let explained: ExplainView = platform.cli.json(&["explain", host.name()])?;
     platform.cli.run(&["host", "uncordon", host.name()])?;
-    let left: Vec<String> = on(&after, host).map(|member| member.slot.to_string()).collect();
-    for slot in &left {
-        let has_reason =
-            explained.members.iter().any(|member| member.stays && member.text.contains(slot.as_str()));
-        ensure!(has_reason && said.contains(slot.as_str()), "{slot} stays without a reason: {said}");
-    }
-    ensure!(out.status.success() == left.is_empty(), "{}, and {left:?} stay: {said}", out.status);
+    let left = left?;
     for service in family(platform, postgres)? {
-        ensure!(on(&after, host).all(|member| member.slot.service != service.name), "{left:?} stay: {said}");
+        ensure!(left.iter().all(|slot| slot.service != service.name), "{left:?} stay");
     }
     wait_whole(platform)?;
     let writes = end(writers, &[])?;

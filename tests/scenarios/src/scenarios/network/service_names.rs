@@ -12,6 +12,7 @@ use super::audiences::{container, reaches};
 use super::dns::looked_up;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
+use crate::scenarios::all_engines::drain::drain_host;
 use crate::scenarios::hosts::replacement::wait_whole;
 use crate::suite::Scenario;
 
@@ -117,18 +118,21 @@ fn follows(platform: &Platform) -> Result<Value> {
     let run = client.run()?;
     let (from, address) = (client.finds(&before)?, client.addresses()?);
     let begin = Instant::now();
-    let out = platform.cli.output(&["--yes", "host", "drain", leaves.host.as_str()])?;
+    let staying = drain_host(platform, &platform.testbed.host(leaves.host.as_str())?);
     let drained = begin.elapsed().as_secs_f64();
     let begin = Instant::now();
     let found = wait("the name follows", WHOLE, || {
         let now = proxies(platform)?;
         let left = now.iter().all(|proxy| proxy.host != leaves.host) && now.len() == before.len();
-        ensure!(left, "the proxies are {now:?}; {}", String::from_utf8_lossy(&out.stderr));
+        ensure!(left, "the proxies are {now:?}; the drain left {staying:?}");
         client.finds(&now)
     });
     let named_after = begin.elapsed().as_secs_f64();
     platform.cli.run(&["host", "uncordon", leaves.host.as_str()])?;
-    let to = found?;
+    let (to, staying) = (found?, staying?);
+    let has_spare_host = platform.hosts()?.len() > platform.service(service)?.members.len();
+    let server_stays = staying.iter().any(|slot| slot.service.as_str() == service);
+    ensure!(server_stays != has_spare_host, "{staying:?} stay");
     ensure!(to != from, "nothing moved: {to:?}");
     ensure!(client.addresses()? == address, "the name has another address");
     let still = client.run()?;

@@ -49,7 +49,11 @@ impl Client {
     }
 
     fn upload(&self, key: &str, rate: &str) -> Result<()> {
-        self.run(&format!("--limit-rate {rate} -T {FILE}"), key, "")
+        self.run(
+            &format!("--limit-rate {rate} -T {FILE} -w '%{{stderr}}sent %{{size_upload}} bytes'"),
+            key,
+            "",
+        )
     }
 
     /// Fails unless the object has the content of the file.
