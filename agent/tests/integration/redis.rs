@@ -459,7 +459,7 @@ async fn a_cluster_forms_and_recovers_from_failures() {
     master.kill();
     fs::remove_dir_all(master.dir.path().join("data/appendonlydir")).unwrap();
     master.start();
-    world.run("mended", |kind, facts| healthy(kind, facts) && kind.leads(facts, 11)).await;
+    world.run("repaired", |kind, facts| healthy(kind, facts) && kind.leads(facts, 11)).await;
     let kept = (world.keys(11).await, world.keys(12).await);
     assert!(kept.0 >= had && kept.1 >= had, "{kept:?} of {had}");
 

@@ -156,7 +156,7 @@ impl Node {
     pub async fn ended(&mut self) -> Option<i32> {
         let mut process = self.process.take().expect("it runs");
         let ended = tokio::time::timeout(EXIT_TIMEOUT, process.wait()).await;
-        ended.expect("it ends by itself").expect("our own child can be waited for").code()
+        ended.expect("the process exits").expect("our own child can be waited for").code()
     }
 
     /// The output of all its runs so far.
@@ -207,7 +207,7 @@ fn with_faketime(command: &mut Command) -> &mut Command {
 /// Runs a command to completion.
 pub async fn finish(mut command: Command) -> Ended {
     let output = tokio::time::timeout(EXIT_TIMEOUT, command.output()).await;
-    let output = output.expect("the program ends by itself").expect("the program can be started");
+    let output = output.expect("the program exits").expect("the program can be started");
     Ended {
         ok: output.status.success(),
         code: output.status.code(),

@@ -61,7 +61,7 @@ impl Question {
         let value = value.unwrap_or_default();
         let words = || value.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
         let named = state.hosts.iter().filter(|(_, row)| words().any(|word| word == row.name.as_str()));
-        // A volume that is empty or unreadable on a working host cannot come back by itself.
+        // A volume that is empty or unreadable on a working host does not recover without an operator.
         let named = named.filter(|(_, row)| topic != Topic::MariadbExcluded || !row.works());
         let hosts = named.map(|(id, _)| id.clone()).collect();
         Some((advance.operation, Self { topic, hosts, reason: reason.clone() }))

@@ -454,7 +454,7 @@ async fn a_channel_connects_again_after_the_server_came_back() {
     let channel = world.channel(&world.client(Role::Agent));
     let mut session = Session::open(&channel).await;
     assert!(session.echo().await);
-    // Sessions never end by themselves: draining must still be quick.
+    // Sessions stay open indefinitely, and must not delay the shutdown.
     world.tasks.drain(SOON).await.unwrap();
     session.ended().await;
     assert_ne!(code(&channel, AGENT).await, Code::Ok);

@@ -62,7 +62,7 @@ fn a_database_that_was_found_is_known_again_and_nothing_is_started_again() {
     assert_eq!((found.len(), named), (1, plans[&first].members.len()), "{found:?}");
 
     adopt(&mut world, &before, "pg-main").unwrap();
-    assert_eq!(needed_secrets(&world.state), Vec::<String>::new(), "a password would be made anew");
+    assert_eq!(needed_secrets(&world.state), Vec::<String>::new(), "a password would be regenerated");
     assert_eq!(inventories(&world, &there), [None], "all of it is known");
     for number in 1..=3 {
         world.must(CommandKind::HostInventory { host: host_id(number), found: None });

@@ -95,7 +95,7 @@ fn connection_strings_say_what_members_have_and_files_of_today_are_not_changed_b
     assert!(!url(&world).contains("ssl"));
     let restarts = world.restarts.len();
     world.run_for(muster_model::time::Millis::seconds(5));
-    assert!(!url(&world).contains("ssl"), "rendered anew although nothing it depends on changed");
+    assert!(!url(&world).contains("ssl"), "rendered again although nothing it depends on changed");
     // Setting `tls` takes effect with a reload.
     world.apply_spec(&spec(json!({ "pg-main": { "kind": "postgres", "tls": "required" } })));
     world.run_for(muster_model::time::Millis::seconds(5));

@@ -60,7 +60,7 @@ fn one_that_hangs_once_it_is_to_be_stopped_is_not_left_alone_for_ever() {
     world.hangs = true;
     world.run_for(Millis::seconds(25));
     assert_eq!(world.restarts.len(), since, "an election may explain it");
-    world.run_until("started anew", |s| s.members.values().any(|member| member.unguarded));
+    world.run_until("restarted", |s| s.members.values().any(|member| member.unguarded));
     world.run_for(Millis::seconds(2));
     assert_eq!(world.restarts.len() - since, 1);
     (world.refusing, world.hangs) = (false, false);

@@ -40,7 +40,7 @@ fn an_update_that_waits_for_a_lost_member_makes_way_for_its_replacement() {
     assert_eq!(world.operation(waits).state(), OperationState::Cancelled);
     assert_eq!(world.await_end(id), OperationState::Done);
     assert_ne!(world.state.members_of(&name("pg-main-etcd"))[&1].0, lost);
-    world.run_until("the update went on by itself", |state| {
+    world.run_until("the update resumed automatically", |state| {
         let new = |m: &crate::state::Member| {
             m.rendering.as_ref().is_some_and(|r| r.rendered.image.ends_with("15-next"))
         };

@@ -75,7 +75,7 @@ fn an_image_that_never_becomes_healthy_pauses_after_one_member_and_rolls_back() 
     assert!(all_ready(&world.state));
     assert_eq!(world.restarts.len() - since, 2, "only the broken member again");
     world.run_for(Millis::seconds(60));
-    assert_eq!(world.restarts.len() - since, 2, "the broken revision does not come back by itself");
+    assert_eq!(world.restarts.len() - since, 2, "the broken revision is not deployed again");
 }
 
 #[test]

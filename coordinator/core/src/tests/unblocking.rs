@@ -230,7 +230,7 @@ fn no_operation_fails_before_agents_had_a_moment_to_return() {
     assert_eq!(led(60_000), None, "there is a minute");
     assert_eq!(led(10_000), Some(at.after(Millis::seconds(50))));
     let late = since_led(&world.state, at.after(Millis::seconds(600)));
-    assert_eq!(late, None, "it passed while nobody led, and is set anew");
+    assert_eq!(late, None, "it expired without a leader, and is reset");
 }
 
 #[test]

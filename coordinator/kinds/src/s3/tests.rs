@@ -502,7 +502,7 @@ fn a_waiting_member_with_enough_matching_peers_is_not_settled() {
     members[0].seen.as_mut().unwrap().facts.insert(WAITING.to_owned(), "yes".to_owned());
     let tried = tried(&Settings::of(&spec).image);
     let facts = ServiceFacts { records: &tried, ..facts(&service, &spec, members) };
-    assert!(!S3.settled(&facts, MemberId(1)), "other limits, for example: it comes up by itself");
+    assert!(!S3.settled(&facts, MemberId(1)), "other limits, for example: it starts without its peers' update");
     assert!(matches!(S3.next_update(&facts), UpdateStep::Wait(_)));
 }
 
@@ -523,7 +523,7 @@ fn servers_that_just_started_are_left_alone_and_the_odd_one_is_changed_first() {
     };
     assert!(
         matches!(next(100_000), UpdateStep::Wait(_)),
-        "all had lost their power: two come up by themselves"
+        "after a power failure, two servers start without the third"
     );
     assert_eq!(next(110_000), UpdateStep::Recreate(MemberId(2)), "the other one only waits for it");
 }

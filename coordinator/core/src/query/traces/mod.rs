@@ -122,7 +122,7 @@ impl Tracker {
         }
     }
 
-    /// Operations that the platform starts by itself belong to a rollout, or to no trace.
+    /// Automatic operations belong to a rollout, or to no trace.
     fn begin_operations(&mut self, state: &State) {
         for (id, operation) in state.operations.range(self.last_operation.next()..) {
             if operation.actor != PLATFORM
