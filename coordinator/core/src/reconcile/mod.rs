@@ -99,7 +99,7 @@ pub const ALL: &[(&str, Reconciler)] = &[
     ("procedure", Reconciler::Timed(operations::procedure::due)),
     ("drain", Reconciler::Timed(hosts::drain::drain)),
     ("maintenance", Reconciler::Timed(hosts::maintenance::maintenance)),
-    ("mend", Reconciler::Timed(members::repair::repair)),
+    ("repair", Reconciler::Timed(members::repair::repair)),
     ("rollout", Reconciler::OnChange(operations::rollout::rollout)),
     ("asked", Reconciler::Timed(operations::pending_restart::asked)),
     ("operate", Reconciler::Timed(operations::operate::operate)),

@@ -463,7 +463,7 @@ fn only_a_single_member_child_is_repaired_out_of_turn() {
     let seen = world.state.fence(&service);
     let adopt =
         CommandKind::Service { service, seen, acts: vec![crate::state::command::Act::Adopt { member }] };
-    assert_eq!(found(&world, "mend"), [Command::internal(adopt)]);
+    assert_eq!(found(&world, "repair"), [Command::internal(adopt)]);
 }
 
 #[test]
@@ -471,8 +471,8 @@ fn a_child_is_not_repaired_without_a_pending_rendering_or_while_held() {
     let (mut world, member) = waiting();
     let lone = world.state.services.get_mut(&name("lone")).expect("it is in the spec");
     lone.held = Some(lone.revision);
-    assert!(found(&world, "mend").is_empty());
+    assert!(found(&world, "repair").is_empty());
     world.state.services.get_mut(&name("lone")).expect("it is in the spec").held = None;
     world.state.members.get_mut(member).expect("it is placed").pending = None;
-    assert!(found(&world, "mend").is_empty());
+    assert!(found(&world, "repair").is_empty());
 }
