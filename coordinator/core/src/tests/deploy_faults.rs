@@ -154,4 +154,6 @@ fn a_statement_that_cannot_be_cancelled_is_stored_and_reported_until_it_ends() {
 
     (world.refusing, world.settled) = (false, None);
     world.run_until("it has ended", |state| state.statements.is_empty() && state.tasks.is_empty());
+    let events = world.state.events.iter().filter(|event| event.text.contains("session 42 on pg-main/1"));
+    assert_eq!(events.count(), 1);
 }

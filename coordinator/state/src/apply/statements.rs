@@ -4,7 +4,7 @@ use muster_model::ids::Name;
 use muster_model::time::Timestamp;
 
 use super::operation::give_task;
-use super::{Refusal, unknown};
+use super::{Refusal, event, unknown};
 use crate::state::command::LogMeta;
 use crate::state::format::FORMAT_5;
 use crate::state::{CleanupChange, State, StatementCleanup};
@@ -25,7 +25,14 @@ pub fn change(state: &mut State, app: &Name, change: &CleanupChange, meta: LogMe
             row.tasks = drafts.iter().map(|draft| give_task(state, None, draft)).collect::<Result<_, _>>()?;
             row.started = meta.at;
         }
-        CleanupChange::Record(remaining) => row.remaining = Some(remaining.clone()),
+        CleanupChange::Record(remaining) => {
+            // The warning ends with the statement, which has then probably taken effect. The event remains.
+            let known = row.remaining.replace(remaining.clone()).unwrap_or_default();
+            for reason in remaining.iter().filter(|reason| !known.contains(reason)) {
+                event(state, meta, app.as_str(), reason);
+            }
+            row.started = meta.at;
+        }
         CleanupChange::Finish => return Ok(()),
     }
     state.statements.insert(app.clone(), row);

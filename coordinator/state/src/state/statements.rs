@@ -12,7 +12,7 @@ use super::command::TaskDraft;
 pub struct StatementCleanup {
     /// When the job or the deploy started. Older statements are left alone.
     pub since: Timestamp,
-    /// When the latest pass started.
+    /// When the pass in progress, or the pause after the last one, started.
     pub started: Timestamp,
     /// The tasks of the pass in progress.
     pub tasks: Vec<TaskId>,

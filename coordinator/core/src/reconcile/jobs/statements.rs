@@ -15,7 +15,8 @@ use crate::reconcile::fenced;
 use crate::state::command::{Act, Command, TaskDraft};
 use crate::state::{CleanupChange, Host, Member, State, StatementCleanup};
 
-/// Between the starts of two passes. The second one finds a connection that only keepalives have closed.
+/// The limit of a pass, and the pause after it, during which `muster deploy` reads its result. The second pass finds a
+/// connection that only keepalives have closed.
 const PERIOD: Millis = Millis::seconds(15);
 const TASK_TIMEOUT: Millis = Millis::seconds(10);
 
