@@ -15,6 +15,10 @@ const MOUNTS: &str = "/proc/self/mounts";
 const TREE: &str = "/sys/fs/cgroup";
 /// The cgroup of a host's supervisor, Docker daemon and commands. Those of its containers are siblings.
 const SYSTEM: &str = "sys";
+/// The CPU weight of all hosts together, as a multiple of the default, with which a build beside them starves their heartbeats.
+const TESTBED_WEIGHT: u32 = 16;
+/// The same for [`SYSTEM`]. Under systemd, the agent, the coordinator, the mesh, dockerd and containerd each have the default weight.
+const SYSTEM_WEIGHT: u32 = 5;
 
 /// The cgroup trees of the machine.
 pub struct Cgroups {
@@ -88,10 +92,13 @@ impl Cgroups {
                     enable_controllers(&dir);
                 }
             }
-            // By default all hosts together get as much CPU as one shell session, and a build beside them starves their
-            // heartbeats. Both values are 16 times the default; a tree without the CPU controller has neither file.
-            let (file, weight) = if self.unified { ("cpu.weight", "1600") } else { ("cpu.shares", "16384") };
-            let _ = fs::write(tree.path.join(top).join(file), weight);
+            // A tree without the CPU controller has neither file.
+            let (file, default) = if self.unified { ("cpu.weight", 100) } else { ("cpu.shares", 1_024) };
+            for (dir, factor) in
+                [(tree.path.join(top), TESTBED_WEIGHT), (host_dir.join(SYSTEM), SYSTEM_WEIGHT)]
+            {
+                let _ = fs::write(dir.join(file), (default * factor).to_string());
+            }
             let Some(bytes) = memory_bytes else { continue };
             if self.unified {
                 write(&host_dir.join("memory.max"), &bytes.to_string())?;
