@@ -502,7 +502,10 @@ fn a_waiting_member_with_enough_matching_peers_is_not_settled() {
     members[0].seen.as_mut().unwrap().facts.insert(WAITING.to_owned(), "yes".to_owned());
     let tried = tried(&Settings::of(&spec).image);
     let facts = ServiceFacts { records: &tried, ..facts(&service, &spec, members) };
-    assert!(!S3.settled(&facts, MemberId(1)), "other limits, for example: it starts without its peers' update");
+    assert!(
+        !S3.settled(&facts, MemberId(1)),
+        "other limits, for example: it starts without its peers' update"
+    );
     assert!(matches!(S3.next_update(&facts), UpdateStep::Wait(_)));
 }
 
