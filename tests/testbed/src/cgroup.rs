@@ -15,7 +15,7 @@ const MOUNTS: &str = "/proc/self/mounts";
 const TREE: &str = "/sys/fs/cgroup";
 /// The cgroup of a host's supervisor, Docker daemon and commands. Those of its containers are siblings.
 const SYSTEM: &str = "sys";
-/// The CPU weight of all hosts together, as a multiple of the default, with which a build beside them starves their heartbeats.
+/// The CPU weight of all hosts together, as a multiple of the default. It keeps a build from delaying their heartbeats.
 const TESTBED_WEIGHT: u32 = 16;
 /// The same for [`SYSTEM`]. Under systemd, the agent, the coordinator, the mesh, dockerd and containerd each have the default weight.
 const SYSTEM_WEIGHT: u32 = 5;

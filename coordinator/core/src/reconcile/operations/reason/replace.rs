@@ -9,7 +9,8 @@ muster_model::reasons! {
         "keeping {member} on {host} running until its replacement is ready";
     "replace-stopping" fn stopping(member: &str, host: &Name) => "stopping {member} on {host} before it is fenced";
     "replace-fencing" fn fencing(member: &str, host: &Name) => "fencing {member} on {host}";
-    "replace-aborted" fn aborted(member: &str, peer: &str) => "{member} returns to service because {peer} has failed";
+    "replace-aborted" fn aborted(member: &str, peer: &str) =>
+        "{member} returns to service because {peer} has failed; retry when all servers are ready";
     "replace-removing" fn removing(member: &str, host: &Name) => "removing {member} from {host}";
     "replace-checking-guard" fn checking_guard(member: &str, guard: &str) =>
         "checking guard `{guard}` before removing {member}";
