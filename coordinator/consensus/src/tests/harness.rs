@@ -239,6 +239,8 @@ impl Cluster {
         let first = &cluster.nodes[&1];
         first.consensus.initialize(first.node.clone()).await.unwrap();
         cluster.leader().await;
+        // The node leads before its first entries are committed, and refuses membership changes until they are.
+        first.consensus.linearizable(WAIT).await.unwrap();
         for id in 2..=count {
             cluster.join(id).await;
         }
