@@ -1,5 +1,6 @@
 //! An S3 server is retired only after all its peers have fenced it off.
 
+use muster_model::observed::{Failure, FailureCause};
 use muster_model::view::OperationState;
 
 use super::*;
@@ -121,13 +122,41 @@ fn a_cancelled_replacement_starts_and_unfences_the_server() {
     assert_eq!((server(&world, 2).0, refusing(&world.state, old)), (old, 0));
 }
 
-#[test]
-fn a_stopped_server_returns_to_service_if_another_host_fails() {
+/// A replacement that has stopped and fenced a working server.
+fn replacing() -> (World, MemberId, OperationId) {
     let mut world = files();
     let (old, _) = server(&world, 2);
     let kind = OperationKind::Replace { slot: 2, confirm_lost: false };
     let reply = world.must(CommandKind::StartOperation { service: name("files"), kind, seen: None });
     world.run_until("fenced", |state| refusing(state, old) == 2);
+    (world, old, reply.operation.unwrap())
+}
+
+#[test]
+fn a_replacement_is_aborted_only_if_a_peer_stays_unready() {
+    let (mut world, _, operation) = replacing();
+    let (peer, row) = server(&world, 1);
+    // An agent reports an exit for ten minutes, so it says nothing about the current health check.
+    let cause = FailureCause::Exited { exit_code: 1, out_of_memory: false };
+    let failure = Some(Failure { cause, log: Vec::new() });
+    world.silent.insert(row.host.clone());
+    world.must(CommandKind::Observe(Observation {
+        boot: world.state.hosts[&row.host].boot.clone().unwrap(),
+        generation: plan::published(&world.state, &row.host).unwrap().generation,
+        members: vec![(peer, Some(Observed { ready: false, failure, ..row.seen().unwrap().clone() }))],
+        host: row.host,
+        gone: Vec::new(),
+        answers: Vec::new(),
+    }));
+    world.run_for(Millis::seconds(5));
+    assert_eq!(world.operation(operation.0).outcome, None);
+    world.run_for(Millis::seconds(10));
+    assert_eq!(world.operation(operation.0).state(), OperationState::Failed);
+}
+
+#[test]
+fn a_stopped_server_returns_to_service_if_another_host_fails() {
+    let (mut world, old, operation) = replacing();
     let other = number_of(&server(&world, 1).1.host);
     world.down(other);
     world.run_for(Millis::seconds(10));
@@ -136,7 +165,7 @@ fn a_stopped_server_returns_to_service_if_another_host_fails() {
         row.shut_out.is_none() && row.seen().is_some_and(|seen| seen.running),
         "it is still stopped or fenced"
     );
-    assert_eq!(world.operation(reply.operation.unwrap().0).state(), OperationState::Failed);
+    assert_eq!(world.operation(operation.0).state(), OperationState::Failed);
 
     // If the host was only unreachable, no server has been lost.
     world.up(other, "boot-2");

@@ -33,6 +33,9 @@ const GUARD_SPAN: Millis = Millis::seconds(60);
 /// Interval between checks of a failed guard while the operation is paused.
 const GUARD_INTERVAL: Millis = Millis::seconds(60);
 
+/// How long a running peer may fail its health checks before the replacement is aborted.
+const PEER_GRACE: Millis = Millis::seconds(10);
+
 /// The operation `replace`. `todo` holds the old member until its removal starts.
 pub fn replace(
     turn: &Turn<'_>,
@@ -119,11 +122,11 @@ pub fn abort(turn: &Turn<'_>) -> Option<Advance> {
         .filter(|kind| kind.policy(facts.spec).fences_lost_members)?;
     let old =
         facts.members.iter().find(|member| member.member == *stopped && member.host_up && !member.lost)?;
-    // A single failed health check is not enough.
     let has_failed = |peer: &&MemberFacts| {
+        let is_lasting = turn.now.since(peer.seen_since) >= PEER_GRACE;
         !peer.host_up
             || peer.lost
-            || peer.seen.as_ref().is_some_and(|seen| !seen.ready && seen.failure.is_some())
+            || peer.seen.as_ref().is_some_and(|seen| !seen.running || !seen.ready && is_lasting)
                 && kind.health(&facts).word == HealthWord::Down
     };
     let peer = facts.members.iter().filter(|peer| peer.member != old.member).find(has_failed)?;
