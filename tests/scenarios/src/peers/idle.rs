@@ -10,7 +10,7 @@ use comfy_table::Table;
 use muster_testbed::Host;
 
 use crate::platform::Platform;
-use crate::scenarios::all_engines::platform::{prepare, whole};
+use crate::scenarios::all_engines::platform::{create, example, whole};
 
 /// Lets the work that follows the last change end.
 const WARM_UP: Duration = Duration::from_secs(30);
@@ -64,7 +64,7 @@ struct Usage {
 /// # Errors
 /// The platform does not become or stay healthy, or a measured process restarts.
 pub fn idle(platform: &Platform, span: Span) -> Result<usize> {
-    let missed = prepare(platform).and_then(|()| measure(platform, span));
+    let missed = create(platform, &example(platform)?).and_then(|()| measure(platform, span));
     platform.testbed.down(false, false)?;
     missed
 }

@@ -56,7 +56,7 @@ const VERSIONS: [(&str, &str, &str); 3] =
     [("postgres", "postgres", "17"), ("mariadb", "mariadbd", "11.8"), ("redis", "redis-server", "8.0")];
 
 /// The spec in `MUSTER_SHOW_SPEC`, or else the example with all engines.
-pub fn spec(platform: &Platform) -> Result<String> {
+pub fn example(platform: &Platform) -> Result<String> {
     let example = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../deploy/examples/data-ha.yaml");
     let path = std::env::var_os("MUSTER_SHOW_SPEC").map_or_else(example, PathBuf::from);
     let yaml = fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
@@ -66,10 +66,20 @@ pub fn spec(platform: &Platform) -> Result<String> {
     Ok(lines.join("\n") + "\n")
 }
 
-/// Creates the platform and its services if necessary.
+/// [`example`] with one service of each engine. With a second PostgreSQL, the emulated hosts can saturate two cores without clients.
+pub fn spec(platform: &Platform) -> Result<String> {
+    Ok(example(platform)?.split_inclusive("\n\n").filter(|block| !block.starts_with("  pg-facts:")).collect())
+}
+
+/// Creates the platform and the services of [`spec`] if necessary.
 pub fn prepare(platform: &Platform) -> Result<()> {
+    create(platform, &spec(platform)?)
+}
+
+/// The same for another spec.
+pub fn create(platform: &Platform, yaml: &str) -> Result<()> {
     platform.up()?;
-    platform.apply(&spec(platform)?)?;
+    platform.apply(yaml)?;
     wait_whole(platform).map(drop)
 }
 
