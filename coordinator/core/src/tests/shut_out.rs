@@ -139,15 +139,8 @@ fn a_replacement_is_aborted_only_if_a_peer_stays_unready() {
     // An agent reports an exit for ten minutes, so it says nothing about the current health check.
     let cause = FailureCause::Exited { exit_code: 1, out_of_memory: false };
     let failure = Some(Failure { cause, log: Vec::new() });
-    world.silent.insert(row.host.clone());
-    world.must(CommandKind::Observe(Observation {
-        boot: world.state.hosts[&row.host].boot.clone().unwrap(),
-        generation: plan::published(&world.state, &row.host).unwrap().generation,
-        members: vec![(peer, Some(Observed { ready: false, failure, ..row.seen().unwrap().clone() }))],
-        host: row.host,
-        gone: Vec::new(),
-        answers: Vec::new(),
-    }));
+    world.silent.insert(row.host);
+    outages::report(&mut world, peer, |seen| (seen.ready, seen.failure) = (false, failure.clone()));
     world.run_for(Millis::seconds(5));
     assert_eq!(world.operation(operation.0).outcome, None);
     world.run_for(Millis::seconds(10));
