@@ -11,7 +11,6 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::recovery::{WHOLE, all_starts, end, lose, settled, three, writer};
-use crate::image_sets;
 use crate::platform::{Platform, exec};
 use crate::scenarios::all_engines::platform;
 use crate::scenarios::hosts::replacement;
@@ -31,7 +30,7 @@ pub const WITHOUT: Scenario = Scenario {
 pub const ALL_ENGINES: Scenario = Scenario {
     name: "all-engines-rebuild",
     what: "the state is rebuilt from the agents under writes to every engine, without a container restart or a lost write",
-    images: image_sets::ENGINES,
+    images: platform::IMAGES,
     runs: 3,
     act: all_engines,
     ..Scenario::DEFAULT

@@ -9,16 +9,15 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::wait;
-use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::scenarios::all_engines::platform::{end, wait_whole, writers};
+use crate::scenarios::all_engines::platform::{IMAGES, end, wait_whole, writers};
 use crate::suite::Scenario;
 use crate::writer::{judge_losses, verified};
 
 pub const REBOOT: Scenario = Scenario {
     name: "reboot-all",
     what: "`host reboot` reboots every host but the clients' in turn under writes to every engine, without a lost write or a moved member",
-    images: image_sets::ENGINES,
+    images: IMAGES,
     runs: 3,
     medians: &[("max_gap_ms", 8_000.0)],
     act: reboot_all,
@@ -28,7 +27,7 @@ pub const REBOOT: Scenario = Scenario {
 pub const REBOOT_EVERY: Scenario = Scenario {
     name: "reboot-every",
     what: "`host reboot --all --one-by-one` keeps every engine's data, and every member on its host",
-    images: image_sets::ENGINES,
+    images: IMAGES,
     runs: 3,
     act: reboot_every,
     ..Scenario::DEFAULT
@@ -37,7 +36,7 @@ pub const REBOOT_EVERY: Scenario = Scenario {
 pub const MAINTENANCE: Scenario = Scenario {
     name: "maintenance",
     what: "a host in maintenance keeps its members through a power cut, and a second host is refused maintenance meanwhile",
-    images: image_sets::ENGINES,
+    images: IMAGES,
     runs: 3,
     act: maintenance,
     ..Scenario::DEFAULT

@@ -11,10 +11,9 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::{now_ms, wait};
-use crate::image_sets;
 use crate::matrix::{Cell, Matrix, Row, bearing, flow};
 use crate::platform::Platform;
-use crate::scenarios::all_engines::platform::{end, spec, wait_whole, writers};
+use crate::scenarios::all_engines::platform::{IMAGES, end, spec, wait_whole, writers};
 use crate::scenarios::control_plane::membership::all_vote;
 use crate::scenarios::control_plane::recovery::UNIT;
 use crate::scenarios::network::audiences::container;
@@ -24,7 +23,7 @@ use crate::writer::{Reader, Writer, connections_of};
 pub const WHAT_IF: Scenario = Scenario {
     name: "all-engines-whatif",
     what: "`whatif` predicts correctly what the loss of any one or two hosts or coordinators does to every engine",
-    images: image_sets::ENGINES,
+    images: IMAGES,
     act: what_if,
     ..Scenario::DEFAULT
 };

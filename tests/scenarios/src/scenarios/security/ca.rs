@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use super::{rotate, tls};
 use crate::cli::{Cli, code_in};
 use crate::clock::wait;
-use crate::image_sets;
 use crate::platform::{Platform, exec};
 use crate::scenarios::all_engines::platform;
 use crate::scenarios::control_plane::recovery::all_starts;
@@ -22,7 +21,7 @@ use crate::writer::{Writer, connections_of, judge_losses};
 pub const ALL_ENGINES: Scenario = Scenario {
     name: "all-engines-ca-rotate",
     what: "rotating the CA under writes to every engine restarts no container, ends no agent session and loses no write",
-    images: image_sets::ENGINES,
+    images: platform::IMAGES,
     runs: 3,
     act: all_engines,
     ..Scenario::DEFAULT

@@ -16,16 +16,15 @@ use serde_json::{Value, json};
 
 use crate::clock::now_ms;
 use crate::connects::{from_network_of, listener_in_network_of};
-use crate::image_sets;
 use crate::platform::Platform;
-use crate::scenarios::all_engines::platform::{spec, wait_whole};
+use crate::scenarios::all_engines::platform::{IMAGES, spec, wait_whole};
 use crate::scenarios::network::audiences::container;
 use crate::suite::Scenario;
 
 pub const EXPOSURE: Scenario = Scenario {
     name: "exposure",
     what: "a port scan of every member and host, from clients in four networks, finds exactly the declared ports",
-    images: image_sets::ENGINES,
+    images: IMAGES,
     runs: 3,
     medians: &[("wrong", 0.0)],
     act: exposure,

@@ -20,16 +20,15 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use crate::clock::now_ms;
-use crate::image_sets;
 use crate::needles::{Needles, parts};
 use crate::platform::{Platform, exec};
-use crate::scenarios::all_engines::platform::wait_whole;
+use crate::scenarios::all_engines::platform::{IMAGES, wait_whole};
 use crate::suite::Scenario;
 
 pub const CANARY: Scenario = Scenario {
     name: "canary-secrets",
     what: "no password or key appears outside its own files: not in container settings, processes, logs, disks or CLI output",
-    images: image_sets::ENGINES,
+    images: IMAGES,
     runs: 3,
     medians: &[("found", 0.0)],
     act: canary_secrets,
