@@ -185,7 +185,7 @@ mod tests {
             super::super::Etcd.due(&facts).is_some_and(|procedure| procedure.name == NAME)
         };
         assert!(asked(alone([0, 40_000])));
-        assert!(!asked(alone([0, 40_001])), "its host may only start anew");
+        assert!(!asked(alone([0, 40_001])), "its host may only be rebooting");
         let change = |how: &dyn Fn(&mut Vec<MemberFacts>)| {
             let mut members = alone([0, 0]);
             how(&mut members);

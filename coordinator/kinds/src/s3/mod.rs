@@ -347,7 +347,7 @@ impl Configurable for S3 {
             )
         }));
         remarks.extend(settings.copy_from.iter().map(|source| {
-            format!("{name}: `copy_from` copies nothing by itself; run `muster service copy {source} {name}`")
+            format!("{name}: `copy_from` starts no copy; run `muster service copy {source} {name}`")
         }));
         if [settings::IMAGE, settings::FIRST_IMAGE].contains(&settings.image.as_str()) {
             remarks.push(format!(
