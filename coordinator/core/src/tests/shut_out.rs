@@ -148,6 +148,16 @@ fn a_replacement_is_aborted_only_if_a_peer_stays_unready() {
 }
 
 #[test]
+fn a_replacement_is_aborted_immediately_if_a_peer_stops() {
+    let (mut world, _, operation) = replacing();
+    let (peer, row) = server(&world, 1);
+    world.silent.insert(row.host);
+    outages::report(&mut world, peer, |seen| (seen.running, seen.ready) = (false, false));
+    world.run_for(Millis::seconds(2));
+    assert_eq!(world.operation(operation.0).state(), OperationState::Failed);
+}
+
+#[test]
 fn a_stopped_server_returns_to_service_if_another_host_fails() {
     let (mut world, old, operation) = replacing();
     let other = number_of(&server(&world, 1).1.host);
