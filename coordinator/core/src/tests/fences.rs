@@ -156,20 +156,30 @@ fn a_primary_that_was_not_reported_as_running_is_not_fenced_and_the_reason_is_re
 }
 
 #[test]
-fn a_proxy_beside_the_lost_primary_is_replaced_after_the_failover_unless_it_was_the_last() {
-    for (other_serves, expected) in [(true, [false, true]), (false, [true, true])] {
-        let mut loss = Loss::new(0);
+fn a_proxy_waits_for_a_failover_or_a_silent_agent_unless_it_was_the_last() {
+    // Old agents send no pings. The last column is the time of the replacement, in seconds.
+    for (old_agents, silence, other_serves, expected) in [
+        (0, Some(Silence::Lost), true, 3),
+        (0, Some(Silence::Lost), false, 1),
+        (0, None, true, 120),
+        (0, None, false, 1),
+        (2, None, true, 3),
+    ] {
+        let mut loss = Loss::new(old_agents);
+        if let Some(silence) = silence {
+            loss.report(silence);
+        }
         let proxies = loss.world.state.members_of(&name("pg-main-proxy"));
         let (here, others): (Vec<&(MemberId, &Member)>, Vec<_>) =
             proxies.values().partition(|(_, proxy)| proxy.host == host_id(loss.host));
         let (lost, other) = (here[0].0, others[0].0);
         loss.world.state.members.get_mut(other).unwrap().observed.as_mut().unwrap().ready = other_serves;
-        let retired = [1, 2].map(|seconds| {
-            loss.world.now = loss.world.now.after(Millis::seconds(seconds));
+        let retired = (1..200).find(|_| {
+            loss.world.now = loss.world.now.after(Millis::seconds(1));
             loss.lead();
             loss.world.state.members.get(&lost).is_none_or(|proxy| !proxy.is_planned())
         });
-        assert_eq!(retired, expected);
+        assert_eq!(retired, Some(expected), "{old_agents} {silence:?} {other_serves}");
     }
 }
 

@@ -45,6 +45,7 @@ muster_model::reasons! {
         "it must never run on two hosts, and its stop is not confirmed";
     "auto-replace-delay" fn host_may_return() => "waiting for its host to return until `replace_after` has passed";
     "auto-replace-failover-first" fn failover_first(owner: &Name) => "waiting for the failover of {owner}";
+    "auto-replace-host-reachable" fn agent_may_return() => "its host responds to ping; waiting for the agent to reconnect";
     "auto-replace-not-bootstrapped" fn not_bootstrapped() => "the service is not bootstrapped yet";
     "auto-replace-target-unstable" fn target_unstable(target: &Name) => "target host {target} was down recently";
 }

@@ -2,6 +2,7 @@
 
 use crate::facts::policy_of;
 use muster_model::ids::{LogIndex, MemberId, Name};
+use muster_model::plan::FENCING;
 use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 
@@ -29,6 +30,8 @@ use crate::state::{
 
 /// How long after a host is marked down a fenced failover has priority over the replacement of proxies.
 const FAILOVER_FIRST: Millis = Millis::seconds(3);
+/// How long a proxy is kept on a host that is down but responds to ping. It is limited, because a hung host may respond too.
+const AGENT_GRACE: Millis = Millis::seconds(120);
 
 /// Returns at most one command per service.
 pub fn retire(state: &State, now: Timestamp) -> Vec<Command> {
@@ -406,10 +409,16 @@ pub fn is_lost(
     if now.since(host.since) < after {
         return Err(reason::host_may_return());
     }
-    if now.since(host.since) < FAILOVER_FIRST
-        && let Some(other) = pending_failover(state, name, row)
-    {
-        return Err(reason::failover_first(other));
+    if is_redundant_child(state, name) {
+        if now.since(host.since) < FAILOVER_FIRST
+            && let Some(other) = pending_failover(state, row)
+        {
+            return Err(reason::failover_first(other));
+        }
+        // The member is probably still serving, and its replacement would end its clients' sessions.
+        if now.since(host.since) < AGENT_GRACE && !own.has_data && is_only_agent_silent(state, host) {
+            return Err(reason::agent_may_return());
+        }
     }
     if own.has_data && !service.formed {
         return Err(reason::not_bootstrapped());
@@ -426,13 +435,24 @@ pub fn is_lost(
     Ok(())
 }
 
-/// A service that has to replace a primary on the host of this lost proxy. New proxies, with their certificates and reloads,
-/// occupy the leader and the agents for seconds. The last proxy does not wait: its clients have no other.
-fn pending_failover<'a>(state: &'a State, name: &Name, lost: &Member) -> Option<&'a Name> {
+/// Whether this is a child service, such as a database's proxies, that still has a ready member. The last proxy never waits.
+fn is_redundant_child(state: &State, name: &Name) -> bool {
     let serves = |member: &Member| member.seen().is_some_and(|seen| seen.ready);
-    if state.root(name) == name || !state.members.of(name).any(|(_, member)| serves(member)) {
-        return None;
-    }
+    state.root(name) != name && state.members.of(name).any(|(_, member)| serves(member))
+}
+
+/// Whether other hosts ping this one, which is down, and have not reported it as unreachable.
+fn is_only_agent_silent(state: &State, host: &Host) -> bool {
+    let pings = |other: &Host| other.is_up() && other.facts.supports(FENCING);
+    host.silence.is_none()
+        && host.impaired.is_none()
+        && state.pins_images()
+        && state.hosts.values().any(pings)
+}
+
+/// A service that has to replace a primary on the host of this lost proxy. New proxies, with their certificates and reloads,
+/// occupy the leader and the agents for seconds.
+fn pending_failover<'a>(state: &'a State, lost: &Member) -> Option<&'a Name> {
     let primaries = state.members_on(&lost.host).filter(|(_, member)| member.last_primary.is_some());
     let mut services = primaries.filter_map(|(_, member)| state.services.get_key_value(&member.slot.service));
     services.find_map(|(name, service)| kind_of(service)?.fencing().map(|_| name))

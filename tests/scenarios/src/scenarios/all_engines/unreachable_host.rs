@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use super::platform::{IMAGES, end, healthy, spec, wait_whole, whole, writers};
 use crate::clock::{now_ms, wait};
 use crate::platform::Platform;
-use crate::scenarios::control_plane::recovery::{Starts, all_starts};
+use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::hosts::faults::starts;
 use crate::scenarios::hosts::whatif::{may_lose, predicted};
 use crate::scenarios::network::dead_host::{Idle, RESET_MAX_MS, went_down};
@@ -33,7 +33,7 @@ pub const DARK: Scenario = Scenario {
 
 pub const SILENT: Scenario = Scenario {
     name: "all-engines-silent-agent",
-    what: "stopping the agent on the primaries' host for a minute moves no role, restarts no database and loses no write",
+    what: "stopping the agent on the primaries' host for a minute moves no role, replaces or restarts no container, and loses no write",
     images: IMAGES,
     runs: 3,
     act: silent,
@@ -185,18 +185,7 @@ fn platform_s3(platform: &Platform) -> Result<String> {
     Ok(found.context("the file has no S3 service")?.name.to_string())
 }
 
-/// The start times of all containers except proxies, which move as soon as their host is marked down.
-fn databases(status: &PlatformView, hosts: &[Host]) -> Result<Starts> {
-    let proxies = status.services.iter().filter(|service| service.kind.as_str() == "haproxy");
-    let names: Vec<String> = proxies.map(|service| format!("-{}-", service.name)).collect();
-    let mut starts = all_starts(hosts)?;
-    for containers in starts.values_mut() {
-        containers.retain(|container, _| !names.iter().any(|name| container.contains(name)));
-    }
-    Ok(starts)
-}
-
-/// A stopped agent must not affect the databases on its host.
+/// A stopped agent must not affect the databases and proxies on its host.
 fn silent(platform: &Platform) -> Result<Value> {
     let status = wait_whole(platform)?;
     let roles = leading(&status);
@@ -208,7 +197,7 @@ fn silent(platform: &Platform) -> Result<Value> {
     let members = status.services.iter().flat_map(|service| &service.members);
     ensure!(members.filter(master).count() > 0, "{} has no master of Redis", quiet.name());
     let hosts = platform.hosts()?;
-    let before = databases(&status, &hosts)?;
+    let before = all_starts(&hosts)?;
     let client = hosts.iter().find(|host| host.name() != quiet.name()).context("no other host")?;
     let writers = writers(platform, client)?;
     sleep(BEFORE);
@@ -230,7 +219,7 @@ fn silent(platform: &Platform) -> Result<Value> {
         pauses.insert(name.clone(), json!(pause));
     }
     ensure!(leading(&now) == roles, "{roles:?} led, now {:?}", leading(&now));
-    let after = databases(&now, &hosts)?;
+    let after = all_starts(&hosts)?;
     ensure!(after == before, "containers were started again: {before:?} became {after:?}");
     let writes = end(writers, &[])?;
     Ok(json!({ "down_after_ms": down - stopped, "pause_ms": pauses, "roles": roles, "writes": writes }))
