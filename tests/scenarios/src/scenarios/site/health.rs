@@ -32,8 +32,9 @@ const WEB: &str = r#"  web:
     update: { soak: 1s }
     routes: [{ host: web.example.test, port: 8080, redirect_https: false }]
 "#;
+/// Without a publication, Muster would advance the slot, and it would hold no WAL.
 const DATABASE: &str = "  db:\n    kind: postgres\n    mode: single\n    parameters: { autovacuum_freeze_max_age: 100000 }\n    \
-    slots: [{ name: feed }]\n    tls: required\n    publish: { port: 5432, allow: [192.0.2.1, 192.0.2.2] }\n";
+    slots: [{ name: feed, publication: feed }]\n    tls: required\n    publish: { port: 5432, allow: [192.0.2.1, 192.0.2.2] }\n";
 const PSQL: &str = "psql -XAtq -h /run/postgresql -U postgres";
 /// A native table of that name keeps iptables, and so any repair, from working.
 const FOREIGN_NAT: &str = "nft 'flush ruleset; add table ip nat; add chain ip nat PREROUTING { type filter hook input priority 5; }'";
