@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use muster_model::ids::MemberId;
 use muster_model::network::HostNetwork;
-use muster_model::observed::{Condition, EngineStatus, Refusal};
+use muster_model::observed::{Condition, ENGINE_NOT_ANSWERING, EngineStatus, Refusal};
 use muster_model::plan::{HostPlan, Lease, MemberPlan, Run};
 use muster_model::time::Timestamp;
 use muster_runtime::simulated;
@@ -237,7 +237,7 @@ fn record_engine_status(shared: &Shared, response: Result<(), &EngineError>) {
     let conditions = response.err().map(|error| {
         tracing::warn!(%error, "Docker did not respond");
         Condition {
-            code: "engine-not-answering".to_owned(),
+            code: ENGINE_NOT_ANSWERING.to_owned(),
             text: format!(
                 "Docker has not responded since {} ({error}); no member is started, stopped or \
                  considered failed; check `systemctl status docker`",

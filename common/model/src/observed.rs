@@ -24,6 +24,8 @@ use crate::time::Timestamp;
 /// Code of the condition that a host still runs members of the platform that it belonged to before.
 pub const FOUND_MEMBERS: &str = "found-members";
 
+/// The host condition that the agent's last request to Docker failed.
+pub const ENGINE_NOT_ANSWERING: &str = "engine-not-answering";
 /// The host condition of a disk that is more than 85 % full. No new member is placed on the host.
 pub const DISK_NEARLY_FULL: &str = "disk-nearly-full";
 /// The host condition of a full disk. Nothing new is started on the host.

@@ -11,7 +11,9 @@ use muster_core::state::format::{REASONS_FORMAT, STATE_FORMAT};
 use muster_core::state::{Member, State, downgrade};
 use muster_core::{plan, reconcile};
 use muster_model::ids::{HostId, LogIndex, MemberId, Name};
-use muster_model::observed::{EngineStatus, HostFacts, MemberStatus, Report, TaskAnswer};
+use muster_model::observed::{
+    Condition, ENGINE_NOT_ANSWERING, EngineStatus, HostFacts, MemberStatus, Report, TaskAnswer,
+};
 use muster_model::plan::{COPIES_FEATURE, FENCING, HostPlan, PARTIAL_FAILURES_FEATURE, Task};
 use muster_model::spec::PlatformSpec;
 use muster_model::time::{Millis, Timestamp};
@@ -344,7 +346,9 @@ impl World {
             },
             members,
             answers: host.agent.ledger.answers(),
-            conditions: Vec::new(),
+            conditions: Vec::from_iter(
+                (!engine).then(|| Condition { code: ENGINE_NOT_ANSWERING.to_owned(), text: String::new() }),
+            ),
             images: None,
             links: None,
             copies: host.copies.as_ref().map(|copies| copies.report(host, now)).unwrap_or_default(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use muster_model::ids::{Generation, HostId, MemberId};
-use muster_model::observed::{ContainerState, MemberStatus, Report, TaskAnswer};
+use muster_model::observed::{ContainerState, ENGINE_NOT_ANSWERING, MemberStatus, Report, TaskAnswer};
 use muster_model::plan::PORTS_UNREACHABLE;
 
 use super::failures::with_failure;
@@ -70,7 +70,10 @@ fn inventory(state: &State, id: &HostId, host: &Host, report: &Report) -> Option
 }
 
 fn facts(id: &HostId, host: &Host, report: &Report) -> Option<Command> {
-    let engine = (report.engine.answering, report.engine.since);
+    // An agent that has just started reports before its first request to Docker has ended.
+    let is_known =
+        report.engine.answering || report.conditions.iter().any(|it| it.code == ENGINE_NOT_ANSWERING);
+    let engine = if is_known { (report.engine.answering, report.engine.since) } else { host.engine };
     let same = *host.facts == report.facts && host.engine == engine && host.conditions == report.conditions;
     (!same).then(|| {
         Command::internal(CommandKind::HostFacts {

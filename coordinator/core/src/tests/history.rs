@@ -1,8 +1,9 @@
 //! The event history: each event is recorded once, and retention is limited.
 
-use muster_model::observed::Condition;
+use muster_model::observed::{Condition, ENGINE_NOT_ANSWERING};
 
 use super::*;
+use crate::observe::reports::from_report;
 use crate::state::EVENTS_KEPT;
 
 /// Applies a command, and returns the events that it adds.
@@ -56,6 +57,22 @@ fn each_docker_change_and_host_condition_is_recorded_once() {
             conditions,
         };
         assert_eq!(events_of(&mut world, facts), lines);
+    }
+}
+
+#[test]
+fn docker_is_not_reported_as_failed_before_a_request_has_failed() {
+    let mut world = World::new(1);
+    let mut report = super::recovering::report(&world, Generation::default(), Vec::new());
+    let failed = Condition { code: ENGINE_NOT_ANSWERING.to_owned(), text: "timeout".to_owned() };
+    for (answering, conditions, responds) in
+        [(true, vec![], true), (false, vec![], true), (false, vec![failed], false), (false, vec![], false)]
+    {
+        (report.engine.answering, report.conditions) = (answering, conditions);
+        for command in from_report(&world.state, &host_id(1), &report) {
+            world.must(command.what);
+        }
+        assert_eq!(world.state.hosts[&host_id(1)].engine.0, responds, "{:?}", report.conditions);
     }
 }
 
