@@ -183,10 +183,11 @@ fn grow_to_ha(platform: &Platform) -> Result<Value> {
     step("`minimal` on one host", || apply(small, &profile(small, "minimal", &[])?, &[]))?;
     step("a new user logs in", || add_user(small))?;
     sql(small, "create table public.counter (n integer primary key)")?;
+    let has_enough_cores = std::thread::available_parallelism()?.get() > 2;
     let done = AtomicBool::new(false);
     let (grown, acknowledged) = scope(|threads| {
         let counter = threads.spawn(|| count(small, &done));
-        let grown = grow();
+        let grown = grow(has_enough_cores);
         done.store(true, Ordering::Relaxed);
         (grown, counter.join())
     });
@@ -206,13 +207,19 @@ fn grow_to_ha(platform: &Platform) -> Result<Value> {
         sso::cluster_is_whole(platform, "auth")?;
         logs_in(platform)
     })?;
+    ensure!(
+        has_enough_cores,
+        Skipped(
+            "the services of `minimal` grew without loss; all of `ha` is 80 containers, which saturate two cores"
+        )
+    );
     let mut samples = monitoring(platform)?;
     samples["rows"] = acknowledged.len().into();
     Ok(samples)
 }
 
-/// Adds two hosts, and applies `ha`: first to the services that exist, then all of it.
-fn grow() -> Result<Platform> {
+/// Adds two hosts, and applies `ha`: first to the services that exist, then optionally all of it.
+fn grow(with_new_services: bool) -> Result<Platform> {
     let platform = with_hosts(3)?;
     let mut spec = profile(&platform, "ha", &["victoria-logs", "jaeger"])?;
     // The emulated hosts share one machine's memory.
@@ -221,11 +228,10 @@ fn grow() -> Result<Platform> {
     }
     spec["services"]["cache"]["resources"]["memory"] = "128MiB".into();
     step("`ha` for the existing services", || apply(&platform, &spec, &["--phase", "apps"]))?;
-    let applied = step("all of `ha`", || apply(&platform, &spec, &[])).map(|_| platform);
-    if std::thread::available_parallelism()?.get() > 2 {
-        return applied;
+    if with_new_services {
+        step("all of `ha`", || apply(&platform, &spec, &[]))?;
     }
-    applied.context(Skipped("its 80 containers saturate two cores, and their health checks time out"))
+    Ok(platform)
 }
 
 /// Inserts a row every two seconds until `done`, and returns those that were acknowledged.
