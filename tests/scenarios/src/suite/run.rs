@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::junit::Report;
-use super::outcome::Outcome;
+use super::outcome::{Outcome, Skipped};
 use super::selection::Selection;
 use super::tables::TABLES;
 use super::{Effect, Scenario, Table};
@@ -93,7 +93,8 @@ pub(super) fn attempt(platform: &Platform, table: &Table, scenario: &Scenario) -
     match &result {
         Ok(samples) => println!("   PASSED in {:.1} s {samples}", start.elapsed().as_secs_f64()),
         Err(error) => {
-            println!("   FAILED after {:.1} s: {error:#}", start.elapsed().as_secs_f64());
+            let verdict = if error.is::<Skipped>() { "SKIPPED" } else { "FAILED" };
+            println!("   {verdict} after {:.1} s: {error:#}", start.elapsed().as_secs_f64());
             explain(platform);
         }
     }
