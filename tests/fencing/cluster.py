@@ -87,7 +87,7 @@ class Member:
         return self.sql("SELECT pg_is_in_recovery()") == "f"
 
     def hold(self, point: str) -> None:
-        """The points are `sync`, before a write of /sync, and `lock`, before an attempt to take the leader key."""
+        """Stops Patroni before it writes /sync (`sync`), takes the leader key (`lock`) or looks up a replica's timeline (`timeline`)."""
         (self.hooks / f"hold-{point}").touch()
 
     def await_held(self, point: str) -> None:

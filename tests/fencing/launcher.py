@@ -27,13 +27,14 @@ def hook(owner: type, method: str, point: str) -> None:
 
 # Patroni starts PostgreSQL through `multiprocessing`, which imports this file again.
 if __name__ == "__main__":
-    import patroni.postgresql  # noqa: F401  (patroni.ha alone is a circular import)
+    import patroni.postgresql  # patroni.ha alone is a circular import
     from patroni.__main__ import main
     from patroni.dcs import AbstractDCS
     from patroni.ha import Ha
 
     hook(AbstractDCS, "write_sync_state", "sync")
     hook(Ha, "acquire_lock", "lock")
+    hook(patroni.postgresql.Postgresql, "get_replica_timeline", "timeline")
     if Path("/muster/muster_postgres").exists():
         importlib.import_module("muster_postgres.launcher.main").extend()
     main()

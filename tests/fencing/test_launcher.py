@@ -39,6 +39,17 @@ class Extended(Cluster):
         self.assertEqual(check.recv(4), b"" if self.is_extended else b"HTTP")
         self.assertEqual(self.leader.get("/patroni")["role"], "primary")
 
+    def test_a_health_check_of_a_replica_that_is_slow_to_accept_connections(self) -> None:
+        self.standby.hold("timeline")
+        docker("restart", self.standby.container)
+        wait("streaming", lambda: self.standby.logs().count("started streaming WAL") > 1, 60)
+        try:
+            timeline = self.standby.get("/patroni")["timeline"]
+        except TimeoutError:
+            timeline = None
+        self.standby.let_go("timeline")
+        self.assertEqual(timeline, 1 if self.is_extended else None)
+
     def test_a_primary_that_cannot_write_and_loses_its_standby(self) -> None:
         docker("exec", self.leader.container, "chmod", "u-w", self.leader.sql("SHOW data_directory"))
         self.cut_peers()

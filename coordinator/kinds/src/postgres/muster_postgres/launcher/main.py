@@ -10,6 +10,7 @@ import os
 import runpy
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -35,6 +36,7 @@ POLL_SECONDS = 0.02
 EXIT_SECONDS = 0.5
 SHARE_SECONDS = 0.45
 OUTAGE_WAIT_SECONDS = 300
+STREAMED_TIMELINE = "SELECT max(received_tli) FROM pg_catalog.pg_stat_wal_receiver WHERE status = 'streaming'"
 
 
 class ConfigHandler(patroni.postgresql.ConfigHandler):
@@ -66,6 +68,21 @@ class ConfigHandler(patroni.postgresql.ConfigHandler):
 
 
 class Postgresql(patroni.postgresql.Postgresql):
+    streamed_timeline: int | None = None
+
+    def replica_cached_timeline(self, primary_timeline: int | None) -> Any:
+        """The REST API reports the timeline that a replica streams, as `/cluster` does. Elections run in the main thread.
+
+        Patroni's lookup opens a replication connection. On an overloaded host it times out, and every health check repeats it.
+        """
+        if threading.current_thread() is not threading.main_thread():
+            timeline = self.streamed_timeline
+            if not primary_timeline or timeline != primary_timeline:
+                timeline = self.streamed_timeline = self.query(STREAMED_TIMELINE, retry=False)[0][0]
+            if timeline:
+                return timeline
+        return super().replica_cached_timeline(primary_timeline)
+
     def synchronous_standby_names(self) -> str:
         names: str = super().synchronous_standby_names()
         return "*" if names == NO_STANDBY else names
