@@ -66,6 +66,11 @@ fn the_last_copy_is_not_replaced_while_the_loss_of_its_peers_is_undetected() {
 }
 
 #[test]
+fn a_former_clone_stays_ordinary_when_the_data_of_a_cancelled_refresh_is_restored() {
+    assert_eq!(muster_sim::restores::clones::run(1_799_040_253_523).err().map(|failure| failure.what), None);
+}
+
+#[test]
 fn a_needed_host_is_not_taken_out_of_service_repeatedly() {
     assert_eq!(run(340, None).err().map(|failure| failure.what), None);
 }

@@ -14,6 +14,7 @@ use super::restores::{backed_up, ids};
 use super::runs::with;
 use super::{World, name};
 use crate::facts::clones::last_refresh;
+use crate::kind::clone;
 use crate::kinds::Rehearsal;
 use crate::query::restore::{Request, restore};
 use crate::reconcile::{rehearsal, rollback_refusal};
@@ -69,6 +70,20 @@ fn a_rollback_does_not_make_a_service_a_clone_again() {
         assert!(refusal.as_ref().is_some_and(|it| it.contains("cannot become a clone")), "{refusal:?}");
         world.run_for(Millis::seconds(60));
     }
+}
+
+#[test]
+fn kept_data_returns_as_a_clone_only_if_the_service_was_and_is_one() {
+    let recalled = |kept: &Value, present: &Value| {
+        let spec = |settings: &Value| {
+            serde_json::from_value(with(json!({ "kind": "postgres" }), settings)).expect("a literal spec")
+        };
+        clone::carried_over(spec(kept), &spec(present)).settings
+    };
+    let daily = json!({ "copy_of": "pg-main", "refresh": "daily" });
+    let masked = json!({ "copy_of": "pg-main", "mask": { "app": "TRUNCATE people" } });
+    assert_eq!(json!(recalled(&daily, &masked)), masked);
+    assert_eq!([recalled(&daily, &json!({})), recalled(&json!({}), &daily)].map(|it| it.len()), [0, 0]);
 }
 
 #[test]

@@ -102,6 +102,19 @@ pub fn may_become(name: &Name, present: &ServiceSpec, written: &ServiceSpec) -> 
     Ok(())
 }
 
+/// An earlier spec that is a clone only if the present one is too, and then with the present schedule and mask.
+#[must_use]
+pub fn carried_over(mut earlier: ServiceSpec, present: &ServiceSpec) -> ServiceSpec {
+    let was_clone = earlier.settings.contains_key(KEY);
+    for key in KEYS {
+        match present.settings.get(key).filter(|_| was_clone) {
+            Some(value) => earlier.settings.insert(key.to_owned(), value.clone()),
+            None => earlier.settings.remove(key),
+        };
+    }
+    earlier
+}
+
 /// What `plan` says about a clone.
 #[must_use]
 pub fn remark(name: &Name, spec: &ServiceSpec) -> Option<String> {

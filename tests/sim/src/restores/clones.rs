@@ -13,7 +13,7 @@ use muster_model::spec::BACKUP_SERVICE;
 use serde_json::json;
 
 use super::containers::{Containers, DAMAGED, MASKED, restored};
-use super::disturb::{confirm, degrade_network, fault};
+use super::disturb::{confirm, degrade_network, fault, recall};
 use super::{APP, QUIET, REPAIR, apply, with_repository};
 use crate::oracle::unfinished;
 use crate::scenario::{Failure, RunStats, outcome};
@@ -139,6 +139,7 @@ impl Run {
         let (mut missing, mut wrong_at) = (String::new(), began);
         while self.world.now < began + REPAIR {
             self.tick()?;
+            self.recall_if_held();
             let pending =
                 || (!is_done(self)).then(|| "a backup, a refresh or a deletion is missing".to_owned());
             match unfinished(&self.world).or_else(pending) {
@@ -148,6 +149,14 @@ impl Run {
             }
         }
         Err(format!("after {REPAIR} ms without faults: {missing}"))
+    }
+
+    /// A cancelled refresh can leave the service held. Without a schedule to repeat it, the operator restores the kept data.
+    fn recall_if_held(&mut self) {
+        let state = &self.world.state;
+        if self.last_permitted.is_some() && state.held.contains(&name(CLONE)) && self.world.is_quiescent() {
+            recall(&mut self.world);
+        }
     }
 
     fn has_succeeded(&self, id: OperationId) -> bool {
@@ -162,6 +171,10 @@ impl Run {
         let newest = self.world.state.operations.keys().copied().rfind(|id| self.has_succeeded(*id));
         if let Some(id) = newest.filter(|_| self.last_permitted.is_none()) {
             self.refreshed = restored(id.0) | MASKED;
+        }
+        let spec = self.world.state.services.get(&name(CLONE)).map(|row| &row.spec);
+        if self.last_permitted.is_some() && spec.is_some_and(|it| it.settings.contains_key("copy_of")) {
+            return Err(format!("{CLONE} has become a clone again"));
         }
         self.check_running()?;
         self.check_kept()

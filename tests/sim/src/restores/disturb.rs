@@ -1,6 +1,7 @@
-//! The faults of the restore and clone series, and the operator's response to a lost host.
+//! The faults of the restore and clone series, and the operator's responses.
 
 use muster_agent::container::status::ContainerPhase;
+use muster_core::query::restore;
 use muster_core::state::SwapStep;
 use muster_core::state::command::{CommandKind, Verb};
 
@@ -50,4 +51,13 @@ pub fn confirm(world: &mut World, service: &str) {
         host.containers.clear();
     }
     world.enter(CommandKind::SteerOperation { operation, verb: Verb::Continue });
+}
+
+/// Restores the newest kept set that can be restored.
+pub fn recall(world: &mut World) {
+    let state = &world.state;
+    let newest = state.kept.keys().rev().find_map(|set| restore::recall(state, &set.to_string()).ok());
+    if let Some(accepted) = newest {
+        world.enter(accepted.command(&world.state));
+    }
 }

@@ -25,7 +25,7 @@ use muster_model::spec::{
 use serde_json::{Value, json};
 
 use self::containers::{Containers, DAMAGED, restored};
-use self::disturb::{confirm, degrade_network, fault};
+use self::disturb::{confirm, degrade_network, fault, recall};
 use crate::oracle::unfinished;
 use crate::scenario::{Failure, RunStats, outcome};
 use crate::world::{RELIABLE, World, name};
@@ -98,7 +98,7 @@ impl Run {
 
         self.restore("first");
         self.repair()?;
-        self.recall();
+        recall(&mut self.world);
         self.repair()?;
         let operations = self.world.state.operations.values();
         let done =
@@ -193,7 +193,7 @@ impl Run {
         match self.world.rng.below(100) {
             0..=5 => self.restore("good"),
             6 => self.restore(DAMAGED),
-            7..=10 => self.recall(),
+            7..=10 => recall(&mut self.world),
             11 => self.discard(),
             12 => {
                 let change = BackupChange::Request { full: false };
@@ -215,14 +215,6 @@ impl Run {
         let source = Source { service: name(APP), lineage, backup, target: Target::Backup };
         let request = Request { service: name(APP), as_name: None, source, confirm_lost: false };
         if let Ok(accepted) = restore::restore(state, request, self.world.clock()) {
-            self.world.enter(accepted.command(&self.world.state));
-        }
-    }
-
-    fn recall(&mut self) {
-        let state = &self.world.state;
-        let newest = state.kept.keys().rev().find_map(|set| restore::recall(state, &set.to_string()).ok());
-        if let Some(accepted) = newest {
             self.world.enter(accepted.command(&self.world.state));
         }
     }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::{STEP_SPAN, capacity, is_replaced, is_up, reason, workers};
 use crate::facts::{clones, restore, settings};
+use crate::kind::clone;
 use crate::model::backup::BACKUP_ROLE;
 use crate::model::claims;
 use crate::reconcile::operations::step::Turn;
@@ -55,13 +56,15 @@ pub fn commit(turn: &Turn<'_>, why: KeptReason, spec: Option<Arc<ServiceSpec>>) 
     Advance { result: Some(result), ..next.with_acts(root, acts) }
 }
 
-/// The spec with which a kept set runs again. Claims and backup settings are not part of the data, so they stay.
+/// The spec with which a kept set runs again. Claims, backup settings and those of a clone are not part of the data, so they
+/// stay.
 #[must_use]
 pub fn recalled_spec(state: &State, set: &KeptSet) -> Option<ServiceSpec> {
     let kept = &set.services.get(&set.service)?.spec;
     Some(match state.services.get(&set.service) {
         Some(present) => {
-            ServiceSpec { backup: present.spec.backup.clone(), ..claims::carried_over(kept, &present.spec) }
+            let spec = clone::carried_over(claims::carried_over(kept, &present.spec), &present.spec);
+            ServiceSpec { backup: present.spec.backup.clone(), ..spec }
         }
         None if state.spec()?.backup.is_some() => (**kept).clone(),
         None => ServiceSpec { backup: None, ..(**kept).clone() },
