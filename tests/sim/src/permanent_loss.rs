@@ -135,13 +135,23 @@ pub fn hosts_are_lost(world: &mut World, seed: u64) -> Result<(), String> {
         }
     }
     for at in &lost {
-        lose(&mut world.hosts[*at]);
+        // A partitioned member may have been retired since the hosts were picked.
+        if has_other_voter(world, *at) {
+            lose(&mut world.hosts[*at]);
+        }
         world.run(Millis(chance.below(4) * 1_000))?;
     }
     for _ in lost {
         world.join_host();
     }
     aftermath(world, &mut chance)
+}
+
+/// Whether etcd keeps a voter without this host. A quorum recovery needs one.
+fn has_other_voter(world: &World, without: usize) -> bool {
+    world.places(ETCD).into_iter().any(|(id, at)| {
+        at != without && !world.hosts[at].removed && world.engines.is_etcd_voter(&world.hosts[at], id)
+    })
 }
 
 /// Injects message loss and short faults while the operators recover the platform.

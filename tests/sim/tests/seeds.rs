@@ -111,6 +111,7 @@ fn each_safeguard_of_the_release_prevents_a_loss() {
 /// * An agent did not record new data while Docker was not responding, and later started S3 on the emptied volume.
 /// * The oracle made a Redis restart wait for a member without data and hash slots.
 /// * The oracle made the update of a Redis replica wait for a primary that lacked only that replica.
+/// * The harness destroyed etcd's last voter, after the intended survivor had been retired.
 #[test]
 fn found_seeds_hold() {
     for seed in [
@@ -133,6 +134,7 @@ fn found_seeds_hold() {
         12_917,
         38_919_439_170_774,
         55_238_449_513_870,
+        1_799_040_253_552,
     ] {
         assert!(run(seed, None).is_ok(), "{seed}");
     }

@@ -463,6 +463,12 @@ impl Engines {
         self.postgres.etcd_cluster.lead_from(host, election);
     }
 
+    /// Whether this member on the host is a voter of etcd.
+    #[must_use]
+    pub fn is_etcd_voter(&self, host: &FakeHost, member: MemberId) -> bool {
+        host.containers.get(&member).is_some_and(|container| self.postgres.etcd_cluster.votes(container))
+    }
+
     /// Nothing fills etcd's files in this run.
     pub const fn skip_etcd_spills(&mut self) {
         self.postgres.etcd_cluster.skip_spills();
