@@ -124,8 +124,10 @@ class Damage(PostgresLab):
             write_megabytes(member, 1)
             member.write(entry)
             member.archive_tail()
+        # Any further upload, such as the periodic one, adds a fourth piece. With this one, it always exists.
+        member.archive_tail()
         docker("kill", member.sidecar.name)
-        first, second, third = sorted(self.objects(f"/{member.sql(OPEN_SEGMENT)}"))
+        first, second, third, _ = sorted(self.objects(f"/{member.sql(OPEN_SEGMENT)}"))
         worker = self.worker()
         self.rclone("moveto", f"repository:{second}", "repository:aside")
         self.assertEqual(self.refused(worker), "backup-damaged")
