@@ -5,11 +5,20 @@ import signal
 import subprocess
 from pathlib import Path
 
-from lab import docker
-from servers import BUCKET, Servers, read
+from lab import docker, wait
+from servers import BUCKET, Server, Servers, read
 
 # Stored in the metadata file, in a file of its own, and in parts; then an overwrite.
 UPLOADS = [("small", 100), ("in/new/directories", 1 << 20), ("multipart", 9 << 20), ("small", 200)]
+
+
+def read_when_available(server: Server, key: str) -> bytes | int:
+    """A server connects to the last drive up to 15 s after its start. Until then, an object that needs this drive returns 503."""
+    def attempt() -> bytes | int:
+        result = read(server.s3, key)
+        assert result != 503, "503"
+        return result
+    return wait(key, attempt, 45)
 
 
 class PowerCut(Servers):
@@ -43,7 +52,8 @@ class PowerCut(Servers):
             docker("rm", "--force", *containers)
             disks = [Path(f"{disk}+") for disk in disks]
             servers = self.serve([self.volume(disk, file_system) for disk in disks])
-            self.assertEqual([name for name, content in acknowledged.items() if read(servers[0].s3, name) != content], [], "lost")
+            lost = [name for name, content in acknowledged.items() if read_when_available(servers[0], name) != content]
+            self.assertEqual(lost, [])
 
     def test_three_hosts_on_ext4(self) -> None:
         self.check(3, "ext4")
