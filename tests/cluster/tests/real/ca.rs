@@ -69,6 +69,20 @@ async fn old_operator(cluster: &Cluster, context: &Path, at: usize) -> Result<()
     operator.status().await.map(drop).map_err(|status| format!("{status:?}"))
 }
 
+/// Waits until a coordinator rejects a context from before the rotation, and then until the error gives the reason.
+async fn await_rejection(cluster: &Cluster, context: &Path, at: usize) {
+    until("the old operator is rejected", async || {
+        old_operator(cluster, context, at).await.err().ok_or("accepted")
+    })
+    .await;
+    // A coordinator drops the old CA before it replaces its certificate. In between, clients get only a TLS alert.
+    until("the error names the rotation", async || {
+        let why = old_operator(cluster, context, at).await.expect_err("it stays rejected");
+        if why.contains("the CA was rotated") { Ok(()) } else { Err(why) }
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rotation_keeps_sessions_and_invalidates_old_certificates() {
     bounded(Box::pin(async {
@@ -132,11 +146,7 @@ async fn a_rotation_keeps_sessions_and_invalidates_old_certificates() {
         assert_eq!(own.issuer, cas[0].key);
         for node in 0..3 {
             until("the new CA's operator is let in", async || cluster.operator(node).status().await).await;
-            let why = until("the one who slept is cut off", async || {
-                old_operator(&cluster, &slept, node).await.err().ok_or("let in")
-            })
-            .await;
-            assert!(why.contains("the CA was rotated"), "{why}");
+            await_rejection(&cluster, &slept, node).await;
         }
         let said = cluster.cli(&slept, &["status"]).await;
         assert!(!said.ok && said.err.contains("admin issue"), "{said:?}");
