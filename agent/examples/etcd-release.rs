@@ -1,4 +1,4 @@
-//! Runs the agent's guarded release of an etcd lock, for `tests/fencing`.
+//! Runs the agent's guarded release of an etcd lock, for `tests/programs/fencing`.
 //!
 //! Reads an `EtcdRelease` as JSON from standard input. Exits with 0 if the lock was released, 3 if that was refused, and 1 otherwise.
 

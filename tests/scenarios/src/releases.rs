@@ -7,12 +7,12 @@ use anyhow::{Result, ensure};
 
 use crate::suite::Skipped;
 
-/// The exit code of `tests/earlier` in a shallow clone.
+/// The exit code of `tests/scenarios/earlier` in a shallow clone.
 const NO_HISTORY: i32 = 77;
 
-/// The directory with the binaries of a version that `tests/earlier` knows. Its name is the commit.
+/// The directory with the binaries of a version that `tests/scenarios/earlier` knows. Its name is the commit.
 pub fn binaries(version: &str) -> Result<PathBuf> {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../earlier");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/earlier");
     let output = Command::new(script).arg(version).stderr(Stdio::inherit()).output()?;
     ensure!(output.status.code() != Some(NO_HISTORY), Skipped("this clone lacks the Git history"));
     ensure!(output.status.success(), "the binaries of {version} could not be built");

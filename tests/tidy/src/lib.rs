@@ -3,6 +3,7 @@
 pub mod advisories;
 pub mod design;
 pub mod licences;
+pub mod listing;
 pub mod manual;
 pub mod wording;
 

@@ -1,4 +1,4 @@
-//! The provider clients against local fakes. `tests/providers/run` checks the fakes' contract against the official SDKs.
+//! The provider clients against local fakes. `tests/programs/run providers` checks the fakes' contract against the official SDKs.
 
 mod cloudflare;
 mod fake;

@@ -37,7 +37,7 @@ pub async fn scale(hosts: usize, members: usize) -> Result<usize> {
 pub async fn console(hosts: usize, members: usize) -> Result<usize> {
     let (cluster, _agents, _) = fleet_run::fill(hosts, members).await?;
     let status = tokio::process::Command::new("/usr/bin/python3")
-        .args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/../console/bench.py")])
+        .args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/scripts/console/bench.py")])
         .args([muster_cluster_tests::programs::cli(), &cluster.context])
         .arg((hosts * members).to_string())
         .args(cluster.nodes.iter().filter_map(|node| Some(node.pid()?.to_string())))

@@ -9,7 +9,7 @@ use crate::scenarios::workloads::databases::Lab;
 /// Prints the comparison, and returns the number of missed targets.
 ///
 /// # Errors
-/// A step of tests/databases/bench.py fails.
+/// A step of tests/scenarios/scripts/databases/bench.py fails.
 pub fn beside_plain(platform: &Platform) -> Result<usize> {
     platform.up()?;
     let measured = Lab::start(platform).and_then(|lab| {

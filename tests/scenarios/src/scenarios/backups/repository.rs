@@ -31,7 +31,7 @@ impl Repository {
         let address = TcpListener::bind((platform.testbed.machine_address(), 0))?.local_addr()?;
         let dir = tempfile::Builder::new().prefix("muster-repository-").tempdir_in("/var/tmp")?;
         fs::write(dir.path().join("passphrase"), "correct horse battery staple")?;
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../backup/repository");
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../programs/backup/repository");
         let mut repository = Self { dir, script, address, server: None };
         repository.resume()?;
         Ok(repository)

@@ -1,4 +1,4 @@
-//! The web console in Chromium, and notifications, while hosts lose power. tests/console/scenario.py has the steps.
+//! The web console in Chromium, and notifications, while hosts lose power. tests/scenarios/scripts/console/scenario.py has the steps.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -51,7 +51,7 @@ fn run(platform: &Platform) -> Result<Value> {
         .testbed
         .on_workstation("/usr/bin/python3")?
         .arg("-B")
-        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../console/scenario.py"))
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/console/scenario.py"))
         .arg(&config.bin_dir)
         .args(cli.get_args().last())
         .arg(platform.write_spec("console.yaml", &spec)?)
@@ -60,6 +60,6 @@ fn run(platform: &Platform) -> Result<Value> {
         .env_remove("DOCKER_CONTEXT")
         .stderr(Stdio::inherit())
         .output()?;
-    ensure!(output.status.success(), "a step of tests/console/scenario.py failed");
+    ensure!(output.status.success(), "a step of tests/scenarios/scripts/console/scenario.py failed");
     Ok(serde_json::from_slice(&output.stdout)?)
 }

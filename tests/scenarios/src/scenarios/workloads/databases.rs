@@ -1,4 +1,4 @@
-//! Imports, clones, rehearsals and query statistics. tests/databases has the steps.
+//! Imports, clones, rehearsals and query statistics. tests/scenarios/scripts/databases has the steps.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -25,7 +25,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
 const CASES: &str = "activity.postgres activity.mariadb clones.postgres clones.mariadb rehearsal.migration \
                      imports.refusals imports.between_services imports.under_writes";
 
-/// A platform with the services of tests/databases/services.yaml.
+/// A platform with the services of tests/scenarios/scripts/databases/services.yaml.
 pub struct Lab<'a> {
     project: Project<'a>,
     _repository: Repository,
@@ -51,7 +51,7 @@ impl<'a> Lab<'a> {
         let output = testbed
             .on_workstation("/usr/bin/python3")?
             .arg("-B")
-            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../databases/call.py"))
+            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/databases/call.py"))
             .arg(function)
             .current_dir(directory)
             .envs(cli.get_envs().filter_map(|(name, value)| Some((name, value?))))

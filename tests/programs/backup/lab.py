@@ -1,4 +1,4 @@
-"""Runs muster-backup and the engines in plain containers, with a real S3 repository on loopback. See tests/backup/run."""
+"""Runs muster-backup and the engines in plain containers, with a real S3 repository on loopback. See tests/programs/run."""
 import json
 import os
 import shutil
@@ -11,8 +11,8 @@ import urllib.request
 import uuid
 from pathlib import Path
 
-PACKAGE = Path(__file__).resolve().parents[2] / "deploy/images/backup/muster_backup"
-# Unset in tests/fencing, which uses only the containers.
+PACKAGE = Path(__file__).resolve().parents[3] / "deploy/images/backup/muster_backup"
+# Unset in tests/programs/fencing, which uses only the containers.
 REPOSITORY = Path(os.environ.get("MUSTER_REPOSITORY_DIR", ""))
 ENDPOINT = os.environ.get("MUSTER_REPOSITORY_ENDPOINT", "")
 BUCKET = "backups"

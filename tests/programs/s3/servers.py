@@ -11,7 +11,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from lab import Lab, docker, free_port, wait
 
-GOLDEN = Path(__file__).resolve().parents[1] / "golden"
+GOLDEN = Path(__file__).resolve().parents[2] / "golden"
 PROXY_SCRIPTS = GOLDEN.parents[1] / "coordinator/kinds/src/haproxy"
 IMAGE = os.environ.get("MUSTER_S3_SERVER", "minio")
 ROOT, SECRET = "muster", "secret-of-the-test"

@@ -11,8 +11,8 @@ from lab import Lab, docker, free_port, wait
 from relay import Relay
 
 HERE = Path(__file__).resolve().parent
-KINDS = HERE.parents[1] / "coordinator/kinds/src"
-GOLDEN = HERE.parent / "golden"
+KINDS = HERE.parents[2] / "coordinator/kinds/src"
+GOLDEN = HERE.parents[1] / "golden"
 PREFIX = "/muster/test/db/"
 UID = 5432
 PACKAGE = KINDS / "postgres/muster_postgres"

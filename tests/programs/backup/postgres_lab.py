@@ -15,7 +15,7 @@ from lab import (
 )
 from link import Link
 
-KIND = Path(__file__).resolve().parents[2] / "coordinator/kinds/src/postgres"
+KIND = Path(__file__).resolve().parents[3] / "coordinator/kinds/src/postgres"
 UID = 5432
 SETTINGS = """
 listen_addresses = ''

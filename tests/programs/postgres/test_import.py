@@ -9,7 +9,7 @@ from pathlib import Path
 import fakes  # noqa: F401 - replaces psycopg
 
 HERE = Path(__file__).resolve().parent
-sys.path.append(str(HERE.parents[1] / "cli/src/commands/import_postgres"))
+sys.path.append(str(HERE.parents[2] / "cli/src/commands/import_postgres"))
 record = import_module("muster_import.record")
 
 

@@ -10,7 +10,7 @@ from muster_mariadb.protocol import Position
 from muster_mariadb.state import State
 from muster_mariadb.volume import Volume
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 OURS, OTHER, NODE_A, NODE_B = ("-".join(digit * length for length in (8, 4, 4, 4, 12)) for digit in "12ab")
 AT = Position(OURS, 10)
 VIEW_ID = f"3 {NODE_A} 7"

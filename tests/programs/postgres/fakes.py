@@ -1,6 +1,6 @@
 """Loads the package without psycopg and Patroni, so that the tests install nothing and can reach no server.
 
-tests/fencing and the scenarios run it with the real ones.
+tests/programs/fencing and the scenarios run it with the real ones.
 """
 import importlib
 import sys

@@ -12,7 +12,7 @@ from lab import Lab, free_port, source, stage_work, wait
 
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 http.client._MAXHEADERS = 1000
-# tests/backup/repository installs it.
+# tests/programs/backup/repository installs it.
 UNPATCHED = Path(os.environ.get("MUSTER_CACHE", "/var/cache/muster")) / "repository-server/bin/minio"
 RECIPE, PASSWORD = "backup-s3", "root-password"
 STORED = ("cache-control", "content-", "expires", "x-amz-meta-", "x-minio-meta-", "x-amz-storage-class")

@@ -20,7 +20,7 @@ from selenium.webdriver.common.keys import Keys
 
 BIN, CONTEXT, SPEC, ADDRESS = sys.argv[1:]
 MUSTER = f"{BIN}/muster"
-SCHEMA = Path(__file__).resolve().parents[2] / "docs/api.schema.json"
+SCHEMA = Path(__file__).resolve().parents[4] / "docs/api.schema.json"
 messages = []
 outputs = {}
 
