@@ -34,7 +34,7 @@ jobs:
           {
             echo "commit=$(git rev-parse HEAD | cut -c1-7)"
             echo "registry=ghcr.io/${GITHUB_REPOSITORY,,}"
-            echo "rust=$(setting rust-version)"
+            echo "rust=$(sed -n 's/^PINNED_RUST=//p' tests/lib/toolchain.sh)"
           } >>"$GITHUB_OUTPUT"
 
   linux:

@@ -4,6 +4,8 @@
 set -euo pipefail
 
 CLONE=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+# shellcheck source=tests/lib/toolchain.sh
+. "$CLONE/tests/lib/toolchain.sh"
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$CLONE/target}
 export MUSTER_BIN_DIR=${MUSTER_BIN_DIR:-$CARGO_TARGET_DIR/release}
 export MUSTER_CACHE=${MUSTER_CACHE:-/var/cache/muster}
@@ -57,6 +59,7 @@ prepare_hosts() {
 
 need_rust() {
   command -v cargo >/dev/null || { say "no Rust toolchain: install one with rustup (https://rustup.rs), then run this again" >&2; exit 1; }
+  prefer_pinned_rust
 }
 
 # --examples enables the features of the dev-dependencies, so that the build of tests/run is reused.
