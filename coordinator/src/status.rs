@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_core::describe::certificates::Outside;
 use muster_core::observe::awaited;
-use muster_core::query::metrics::Outside;
-use muster_core::query::problems;
-use muster_core::query::view::{self, Local};
+use muster_core::problems;
 use muster_core::state::State;
+use muster_core::status::view::{self, Local};
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{PlatformView, Staleness};
 use muster_runtime::certificate::CaFacts;

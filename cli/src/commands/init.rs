@@ -82,7 +82,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), &yaml).unwrap();
         let file = SpecFile::read(file.path().to_str().unwrap(), Paint::new(false)).unwrap();
-        let spec = muster_core::query::spec_file::parse(&file.filled)
+        let spec = muster_core::spec::spec_file::parse(&file.filled)
             .unwrap_or_else(|wrong| panic!("{yaml}{wrong:?}"))
             .spec;
         assert_eq!(spec.platform.as_str(), "shop");

@@ -1,7 +1,7 @@
-//! Pure decisions: the scheduler, host plans, reconcilers and queries. Re-exports the state and the kinds, which they read.
+//! Pure decisions: the scheduler, host plans, reconcilers, and what operators are shown. Re-exports the state and the kinds, which they read.
 //!
 //! ```text
-//!  operator, agents ──▶ Command ──▶ Raft ──▶ apply ──▶ State ──▶ query ──▶ operator
+//!  operator, agents ──▶ Command ──▶ Raft ──▶ apply ──▶ State ──▶ status ──▶ operator
 //!                          ▲                             │
 //!                          └──── reconcile (leader) ◀────┤
 //!                                                        └──▶ plan ──▶ agents
@@ -28,7 +28,19 @@ pub mod reconcile;
 
 pub mod recovery;
 
-pub mod query;
+pub mod spec;
+
+pub mod describe;
+
+pub mod updates;
+
+pub mod status;
+
+pub mod review;
+
+pub mod problems;
+
+pub mod report;
 
 #[cfg(test)]
 mod tests;

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use muster_consensus::{Check, Encode, StateMachine};
 use muster_core::apply::apply;
-use muster_core::query::traces::Applied;
 use muster_core::state::State;
 use muster_core::state::command::{LogMeta, Rejected, Reply};
 use muster_core::state::format::{decode_command, decode_state, encode_state};
+use muster_core::status::traces::Applied;
 use muster_model::ids::LogIndex;
 use muster_model::time::Timestamp;
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use muster_core::query::notifications::{Tracker, receivers};
+use muster_core::report::notifications::{Tracker, receivers};
 use muster_core::state::command::CommandKind;
 use muster_core::state::notifications::NotifyChange;
 use muster_model::ids::Name;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use muster_core::facts::backups::expired_lineages;
 use muster_core::images::backups as image_backups;
-use muster_core::query::platform_export;
+use muster_core::review::platform_export;
 use muster_core::state::command::{Act, CommandKind};
 use muster_core::state::platform_backup::{PlatformBackupChange, PlatformSnapshot, saved_passphrase};
 use muster_core::state::{BackupChange, State};

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use muster_core::query::notifications::receivers;
+use muster_core::report::notifications::receivers;
 use muster_model::spec::{ReceiverKind, ReceiverSpec};
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{NO_QUORUM_HINT, Notification, ProblemType, ProblemView, Staleness};

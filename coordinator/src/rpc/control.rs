@@ -43,10 +43,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use muster_core::plan::secrets::{list as list_passwords, list_declared};
-use muster_core::query::spec_file::Options;
-use muster_core::query::{dry_run, explain, view as views, what_if};
+use muster_core::review::{dry_run, what_if};
+use muster_core::spec::spec_file::Options;
+use muster_core::spec::validate::validate_spec_with;
 use muster_core::state::key_holders;
 use muster_core::state::{Host, State};
+use muster_core::status::{explain, view as views};
 use muster_model::ids::{HostId, OperationId, Slot};
 use muster_model::spec::PlatformSpec;
 use muster_model::time::Timestamp;
@@ -67,7 +69,6 @@ use crate::cluster::quorum;
 use crate::leader::sessions::json;
 use crate::lifecycle::run::Parts;
 use crate::rpc::errors;
-use crate::rpc::validate::{self, validate_spec_with};
 use client::Client;
 use fields::{actor, audited, caller, limited, name};
 
@@ -139,7 +140,7 @@ impl Controls {
 
     /// Validates and plans a request's file. A caller that cannot apply is `read_only`.
     async fn plan_request(&self, request: &pb::SpecRequest, read_only: bool) -> Result<Planned, Status> {
-        let supplied = validate::supplied(&request.catalog)?;
+        let supplied = fields::supplied(&request.catalog)?;
         let read = |state: &State| {
             let present = state.spec().map(AsRef::as_ref);
             let upgrading = !state.pins_images();
@@ -322,7 +323,7 @@ impl Control for Controls {
 
     async fn live_spec(&self, _: Request<pb::LiveSpecRequest>) -> Result<Response<pb::View>, Status> {
         let (state, _turn) = (self.read().await?, self.planning.lock().await);
-        let spec = simulated::in_place(|| muster_core::query::live_spec::view(&state));
+        let spec = simulated::in_place(|| muster_core::describe::live_spec::view(&state));
         Ok(view(&spec.ok_or_else(|| Status::unavailable("the platform is not ready"))?))
     }
 
@@ -470,7 +471,7 @@ impl Control for Controls {
     }
 
     async fn kept_data(&self, _: Request<pb::KeptDataRequest>) -> Result<Response<pb::View>, Status> {
-        Ok(view(&muster_core::query::kept::list(&*self.read().await?)))
+        Ok(view(&muster_core::describe::kept::list(&*self.read().await?)))
     }
 
     async fn read_data(&self, request: Request<pb::ReadDataRequest>) -> Result<Response<Outputs>, Status> {

@@ -8,4 +8,3 @@ pub mod errors;
 pub mod identity;
 mod intake;
 pub mod refusal_log;
-pub mod validate;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use http::Request;
 use muster_consensus::Status;
 use muster_core::observe::awaited;
-use muster_core::query::metrics;
+use muster_core::report::metrics;
 use muster_runtime::metrics::{ListenAddress, Page, Reply, flag, serve};
 use muster_runtime::net::Listener;
 use muster_runtime::simulated;

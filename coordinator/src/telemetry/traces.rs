@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use muster_core::query::traces::{self, RECENT, Tracker};
 use muster_core::state::State;
+use muster_core::status::traces::{self, RECENT, Tracker};
 use muster_model::ids::{HostId, MemberId};
 use muster_model::trace::{Span, SpanContext};
 use muster_proto::agents::{TraceParent, TraceParents, to_agent};

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use muster_core::query::dry_run;
 use muster_core::reconcile::{rollback_of, rollback_refusal};
+use muster_core::review::dry_run;
 use muster_core::state::OperationKind;
 use muster_core::state::command::{CommandKind, Verb};
 use muster_core::state::format::STATE_FORMAT;

@@ -3,11 +3,11 @@
 //! They are a series of their own (`--settings`). No member may get a value that the check rejects, PostgreSQL must not keep a
 //! value in etcd with which no server starts, and once nothing is pending, every server runs with the value of the spec.
 
-use muster_core::query::view::{self, Local};
 use muster_core::reconcile::{rollback_of, rollback_refusal};
 use muster_core::state::OperationKind;
 use muster_core::state::command::{CommandKind, Verb};
 use muster_core::state::format::STATE_FORMAT;
+use muster_core::status::view::{self, Local};
 use muster_model::ids::Name;
 use muster_model::spec::PlatformSpec;
 use serde_json::json;

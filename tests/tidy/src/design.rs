@@ -6,8 +6,22 @@ use std::collections::BTreeMap;
 pub const STATE_LAYERS: &[&str] = &["model", "state", "apply"];
 
 /// The modules of `muster-core`. Each may import only those before it.
-pub const CORE_LAYERS: &[&str] =
-    &["facts", "observe", "placement", "images", "plan", "reconcile", "recovery", "query"];
+pub const CORE_LAYERS: &[&str] = &[
+    "facts",
+    "observe",
+    "placement",
+    "images",
+    "plan",
+    "reconcile",
+    "recovery",
+    "spec",
+    "describe",
+    "updates",
+    "status",
+    "review",
+    "problems",
+    "report",
+];
 
 /// The modules of `muster-agent`. Each may import only those before it.
 pub const AGENT_LAYERS: &[&str] = &[
@@ -182,10 +196,10 @@ mod tests {
 
     #[test]
     fn the_rules_catch_violations() {
-        for import in ["use crate::plan::of;", "use crate::{facts, query};", "super::super::plan::of()"] {
+        for import in ["use crate::plan::of;", "use crate::{facts, status};", "super::super::plan::of()"] {
             assert_eq!(upward_imports(CORE_LAYERS, "observe/reports.rs", import).len(), 1, "{import}");
         }
-        assert_eq!(upward_imports(CORE_LAYERS, "query/view.rs", "use crate::{facts, plan};"), [""; 0]);
+        assert_eq!(upward_imports(CORE_LAYERS, "status/view.rs", "use crate::{facts, plan};"), [""; 0]);
         for import in ["use crate::app::App;", "use super::commands;"] {
             assert_eq!(upward_imports(CLI_LAYERS, "client.rs", import).len(), 1, "{import}");
         }

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::*;
 use crate::plan::{published, secret_names};
-use crate::query::image_review::*;
+use crate::review::image_review::*;
 use crate::state::OperationKind;
 use crate::state::command::{Command, CommandKind};
 use crate::state::format::{

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::runs::{is_at, members, with};
 use super::{World, host_id, name};
-use crate::query::spec_file;
 use crate::reconcile::rollback_of;
+use crate::spec::spec_file;
 use crate::state::command::{Command, CommandKind};
 use crate::state::{Member, OperationKind, State};
 

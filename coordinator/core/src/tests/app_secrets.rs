@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::plan::secrets::{list_declared, removal_refusal, rotation_of};
-use crate::query::{app_review, dry_run, view};
 use crate::recovery::state_copy::StateCopy;
+use crate::review::{app_review, dry_run};
 use crate::state::format::PINS_FORMAT;
+use crate::status::view;
 
 pub fn upgraded(hosts: usize) -> World {
     let mut world = World::new(hosts);

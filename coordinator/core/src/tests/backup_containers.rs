@@ -18,7 +18,7 @@ use super::runs::members;
 use super::{World, all_ready, host_id, name};
 use crate::model::backup::key_secret;
 use crate::plan;
-use crate::query::spec_file;
+use crate::spec::spec_file;
 use crate::state::command::CommandKind;
 use crate::state::{OperationKind, State};
 

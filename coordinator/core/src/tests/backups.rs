@@ -383,6 +383,6 @@ fn the_warnings_of_a_backup_and_of_its_verification_are_shown() {
     let shown = world.shown(DB).backup.unwrap();
     assert_eq!(shown.last.unwrap().warnings, warnings);
     assert_eq!(shown.last_verified.unwrap().warnings, warnings);
-    let notices = crate::query::backups::notices(&world.state, world.now);
+    let notices = crate::describe::backups::notices(&world.state, world.now);
     assert!(matches!(&notices[..], [one] if one.ends_with(&warnings[0])), "{notices:?}");
 }

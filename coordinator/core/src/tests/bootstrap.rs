@@ -62,8 +62,8 @@ fn a_spec_without_enough_hosts_reports_why_and_continues_when_they_join() {
     let mut world = World::new(2);
     world.apply_spec(&spec(postgres()));
     world.run_for(Millis::seconds(20));
-    let local = crate::query::view::Local { now: world.now, ..Default::default() };
-    let view = crate::query::view::platform(&world.state, &local).unwrap();
+    let local = crate::status::view::Local { now: world.now, ..Default::default() };
+    let view = crate::status::view::platform(&world.state, &local).unwrap();
     let etcd = view.services.iter().find(|s| s.name.as_str() == "pg-main-etcd").unwrap();
     let reasons = muster_model::reason::join(&etcd.health.reasons);
     assert!(reasons.contains("already hosting a member of pg-main-etcd"), "{reasons}");

@@ -9,9 +9,9 @@ use serde_json::json;
 use super::{World, name, spec};
 use crate::plan::certificates::{CertificateNeed, is_certificate, needed_certificates};
 use crate::plan::secrets::rotation_of;
-use crate::query::view::endpoints;
 use crate::state::CertificateNote;
 use crate::state::command::{CommandKind, Verb};
+use crate::status::view::endpoints;
 
 const TLS: &str = "pg-main/tls";
 

@@ -5,8 +5,10 @@ use muster_model::view::{Diagnostic, PlanView};
 use muster_spec::Parsed;
 
 use super::*;
+use crate::describe::connection;
 use crate::model::claims::{self, KEY};
-use crate::query::{connection, dry_run, spec_file};
+use crate::review::dry_run;
+use crate::spec::spec_file;
 
 /// The provider `db` on line 4, and one app on each following line.
 pub fn file(provider: &str, uses: &[&str]) -> String {
@@ -29,7 +31,7 @@ pub fn errors(yaml: &str) -> Vec<Diagnostic> {
     for (name, service) in &spec.services {
         let problems = crate::kinds::kind(service.kind.as_str()).unwrap().validate(name, service, &spec);
         found.extend(
-            problems.into_iter().map(|one| crate::query::claims::diagnostic(&spec, &places, name, one)),
+            problems.into_iter().map(|one| crate::spec::claims::diagnostic(&spec, &places, name, one)),
         );
     }
     found

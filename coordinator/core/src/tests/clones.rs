@@ -16,8 +16,8 @@ use super::{World, name};
 use crate::facts::clones::last_refresh;
 use crate::kind::clone;
 use crate::kinds::Rehearsal;
-use crate::query::restore::{Request, restore};
 use crate::reconcile::{rehearsal, rollback_refusal};
+use crate::review::restore::{Request, restore};
 use crate::state::OperationKind;
 use crate::state::format::{decode_state, encode_state};
 

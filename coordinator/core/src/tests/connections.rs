@@ -4,10 +4,11 @@ use muster_model::network::Audience;
 
 use super::claims::{apply_file, errors, file, parsed, plan_of, world};
 use super::*;
+use crate::describe::connection;
 use crate::facts::{child_peers, peers_of};
 use crate::kinds::golden::{refused, spec as service};
 use crate::plan::certificates::needed_certificates;
-use crate::query::{connection, tunnel};
+use crate::status::tunnel;
 
 const PUBLISH: &str =
     "tls: required, publish: {port: 6543, allow: [203.0.113.0/24, 192.0.2.7], names: [db.example.com]}";
@@ -44,7 +45,7 @@ fn every_port_of_a_name_is_open_to_clients_on_its_targets() {
     for kind in with_tls.chain(["nats".to_owned(), "s3, mode: single".to_owned()]) {
         let spec = Arc::new(parsed(&file(&format!("kind: {kind}"), &[])).spec);
         let world = world();
-        let (state, db) = (crate::query::dry_run::trial(&world.state, &spec, world.now), name("db"));
+        let (state, db) = (crate::review::dry_run::trial(&world.state, &spec, world.now), name("db"));
         let provider = crate::facts::kind_of(&state.services[&db]).unwrap().provider().unwrap();
         let addresses =
             provider.addresses(&db, &spec.services[&db], &peers_of(&state, &db), &child_peers(&state, &db));
@@ -124,7 +125,7 @@ fn a_published_port_is_on_the_proxies_or_the_single_member_and_in_the_certificat
         assert_eq!(errors(&yaml), []);
         let plan = serde_json::to_string(&plan_of(&world, &yaml)).unwrap();
         assert!(plan.contains("port 6543 is published on"), "{plan}");
-        let state = crate::query::dry_run::trial(&world.state, &Arc::new(parsed(&yaml).spec), world.now);
+        let state = crate::review::dry_run::trial(&world.state, &Arc::new(parsed(&yaml).spec), world.now);
         let mut found = Vec::new();
         for member in state.members.values() {
             let ports = member.rendering.iter().flat_map(|rendering| &rendering.rendered.ports);

@@ -6,8 +6,8 @@ use muster_spec::Parsed;
 use muster_spec::catalog::Supplied;
 
 use super::*;
-use crate::query::dry_run;
-use crate::query::spec_file::{self, Options};
+use crate::review::dry_run;
+use crate::spec::spec_file::{self, Options};
 use crate::state::command::Verb;
 use crate::state::format::FORMAT_4;
 use crate::state::{Member, OperationKind, Rendering};

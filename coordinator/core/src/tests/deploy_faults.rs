@@ -15,7 +15,7 @@ use super::runs::{is_at, members};
 use super::{World, name};
 use crate::facts::backends::backends;
 use crate::model::rollback::Scope;
-use crate::query::{revisions, what_if};
+use crate::review::{revisions, what_if};
 use crate::state::command::CommandKind;
 use crate::state::format::{decode_state, encode_state};
 use crate::state::{OperationKind, State};

@@ -13,9 +13,10 @@ use serde_json::{Value, json};
 
 use super::runs::{images, is_at};
 use super::{World, name, spec};
+use crate::describe::live_spec;
 use crate::model::rollback::Scope;
-use crate::query::spec_file::{Options, parse_with};
-use crate::query::{live_spec, revisions};
+use crate::review::revisions;
+use crate::spec::spec_file::{Options, parse_with};
 use crate::state::OperationKind;
 use crate::state::command::{Command, CommandKind};
 use crate::state::format::{decode_command, decode_state, encode_command, encode_state};

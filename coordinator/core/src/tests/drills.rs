@@ -43,7 +43,7 @@ fn a_drill_places_its_writer_elsewhere_reports_and_removes_it() {
     assert_eq!((report["lost"].as_u64(), report["rto_ms"].as_u64()), (Some(0), Some(900)));
     assert_eq!(report["acted"], "restart in place");
     world.state.operations.clear();
-    let kept = crate::query::view::operations(&world.state, true);
+    let kept = crate::status::view::operations(&world.state, true);
     assert_eq!(
         (kept.len(), kept[0].id.0, kept[0].state),
         (1, id, OperationState::Done),

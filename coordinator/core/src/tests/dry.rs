@@ -4,7 +4,7 @@ use muster_model::view::PlanView;
 use muster_spec::Places;
 
 use super::*;
-use crate::query::dry_run;
+use crate::review::dry_run;
 
 /// Plans a spec that has no source file.
 fn plan(world: &World, spec: &Arc<PlatformSpec>) -> PlanView {
@@ -129,7 +129,7 @@ fn respelling_is_no_change_and_a_shell_default_is_a_warning() {
     let file = |fields: &str| {
         let yaml =
             format!("muster: 1\nplatform: demo\nservices:\n  web: {{kind: app, image: a:1, {fields}}}\n");
-        Arc::new(crate::query::spec_file::parse(&yaml).unwrap().spec)
+        Arc::new(crate::spec::spec_file::parse(&yaml).unwrap().spec)
     };
     let mut world = World::new(1);
     let applied = file("command: [a, b], env: {A: '1'}, ports: [{port: 80}], stop: {timeout: 90s}");

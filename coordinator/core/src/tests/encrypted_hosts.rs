@@ -9,8 +9,8 @@ use serde_json::json;
 use super::{World, all_ready, host_id, name, spec};
 use crate::facts::layout_of;
 use crate::placement::scheduler::choose;
-use crate::query::view::{self, Local};
 use crate::state::command::CommandKind;
+use crate::status::view::{self, Local};
 
 fn report(world: &mut World, number: usize, encryption: Encryption) {
     let host = host_id(number);

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::kind::versions::VERSION;
-use crate::query::dry_run;
-use crate::query::spec_file::{self, Options};
+use crate::review::dry_run;
+use crate::spec::spec_file::{self, Options};
 use crate::state::format::STATE_FORMAT;
 
 /// Plans a file with these services, from line 4 on, and applies it unless it is refused.
@@ -192,7 +192,7 @@ fn what_0_1_would_misread_waits_for_format_3() {
             &Options { upgrading: true, before_format_5: true, ..Options::default() },
         );
         let (world, Parsed { spec, places }) = (World::new(3), spec.unwrap());
-        let found = crate::query::refusals::before(&world.state, &spec, &places);
+        let found = crate::review::refusals::before(&world.state, &spec, &places);
         assert!(
             found[0].message.starts_with(&format!("`{key}`, as written here, needs Muster 0.2.0")),
             "{found:?}"

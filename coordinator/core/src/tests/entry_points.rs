@@ -10,10 +10,10 @@ use super::app_secrets::plan_of;
 use super::outages::fixture;
 use super::sites::{dns, empty, lose, point};
 use super::*;
-use crate::query::spec_file::{Options, parse_with};
-use crate::query::view::{self, Local};
 use crate::reconcile::pass_over_holder;
+use crate::spec::spec_file::{Options, parse_with};
 use crate::state::Entry;
+use crate::status::view::{self, Local};
 
 fn address(host: usize) -> Ipv6Addr {
     format!("2001:db8::{host}").parse().unwrap()

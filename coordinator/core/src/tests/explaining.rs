@@ -1,7 +1,7 @@
 //! The output of `muster explain`.
 
 use super::*;
-use crate::query::explain;
+use crate::status::explain;
 
 #[test]
 fn one_slot_is_explained_without_the_others() {

@@ -12,8 +12,8 @@ use crate::facts::growth::addressed_spec;
 use crate::facts::{kind_of, service_facts};
 use crate::kind::{ProcedureStep, growth};
 use crate::model::procedure::OPERATOR_CONFIRMATION;
-use crate::query::dry_run;
 use crate::reconcile::{self, Reconciler, rollback_of, rollback_refusal};
+use crate::review::dry_run;
 use crate::state::command::CommandKind;
 use crate::state::format::STATE_FORMAT;
 

@@ -3,10 +3,10 @@
 use muster_model::view::{OperationState, Scheduling};
 
 use super::*;
-use crate::query::explain;
 use crate::reconcile::rests;
 use crate::state::OperationKind;
 use crate::state::command::Verb;
+use crate::status::explain;
 
 const REFUSED: &str = "cannot be stopped: guard `another member leads` failed";
 

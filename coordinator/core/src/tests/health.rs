@@ -9,14 +9,15 @@ use serde_json::{Value, json};
 use super::app_secrets::plan_of;
 use super::outages::fixture;
 use super::*;
+use crate::describe::certificates::Outside;
 use crate::facts::service_facts;
 use crate::kind::{UpdateStep, monitor};
 use crate::observe::awaited;
 use crate::observe::reports::from_report;
-use crate::query::metrics::{self, Outside};
-use crate::query::problems;
-use crate::query::view::{self, Local};
+use crate::problems;
+use crate::report::metrics;
 use crate::state::format::{FORMAT_4, FORMAT_5, decode_state, encode_state};
+use crate::status::view::{self, Local};
 
 pub(super) fn running(format: u32, services: Value) -> World {
     let mut world = World::new(3);

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::app_secrets::{app, plan_of, upgraded};
 use super::*;
+use crate::describe::host_access::restored_mount;
 use crate::kinds::kind;
-use crate::query::host_access::restored_mount;
 use crate::state::OperationKind;
 
 fn platform(grants: &Value, web: Value) -> Arc<PlatformSpec> {

@@ -10,7 +10,7 @@ use super::claims::{apply_file, errors, plan_of};
 use super::*;
 use crate::facts::{kind_of, service_facts};
 use crate::kinds::gateway;
-use crate::query::spec_file;
+use crate::spec::spec_file;
 
 const AUTH: &str = "host: auth.example.com, realm: { groups: [staff, admins] }";
 const LOGIN: &str =

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::app_secrets::serves;
 use super::claims::{apply_file, errors, world};
 use super::*;
-use crate::query::spec_file;
+use crate::spec::spec_file;
 
 const KEYCLOAK: &str =
     "  auth: { kind: keycloak, host: auth.example.com, realm: { name: shop, groups: [admins] } }\n";

@@ -15,17 +15,19 @@ use serde_json::{Value, json};
 
 use super::runs::{members, with};
 use super::{World, all_ready, host_id, name};
+use crate::describe::certificates::Outside;
+use crate::describe::kept;
 use crate::plan::published;
-use crate::query::metrics::Outside;
-use crate::query::notifications::Tracker;
-use crate::query::view::{self, Local};
-use crate::query::{kept, kept_directory, problems, restore};
+use crate::problems;
 use crate::reconcile::swap_placement;
 use crate::recovery::incarnation::{Beginning, begin};
+use crate::report::notifications::Tracker;
+use crate::review::{kept_directory, restore};
 use crate::state::VolumeCopy;
 use crate::state::command::{Act, Command, CommandKind};
 use crate::state::format::{FORMAT_4, decode_command, decode_state, encode_command, encode_state};
 use crate::state::notifications::NotifyChange;
+use crate::status::view::{self, Local};
 
 pub fn wiki(more: &Value) -> Value {
     let app = json!({ "kind": "app", "image": "wiki:1", "volumes": ["data:/data"] });

@@ -12,7 +12,7 @@ use super::app_secrets::plan_of;
 use super::backups::{APP, DB, app, backed_up, database, is_idle, last_id, row};
 use super::{World, all_ready, name};
 use crate::facts::backups::{expired_lineages, origin};
-use crate::query::restore::discard_lineage;
+use crate::review::restore::discard_lineage;
 use crate::state::BackupChange;
 use crate::state::command::{Act, Command, CommandKind};
 use crate::state::format::{decode_command, decode_state, encode_command, encode_state};

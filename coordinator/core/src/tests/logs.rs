@@ -6,7 +6,7 @@ use super::app_secrets::serves;
 use super::claims::{apply_file, errors, world};
 use super::*;
 use crate::plan::published;
-use crate::query::spec_file;
+use crate::spec::spec_file;
 use crate::state::OperationKind;
 
 fn file(settings: &str) -> String {

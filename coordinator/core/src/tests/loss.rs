@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::facts::mass_failure_hold;
-use crate::query::host_removal;
+use crate::review::host_removal;
 use crate::state::{OperationKind, Phase};
 
 fn app(replicas: u32) -> Arc<PlatformSpec> {

@@ -10,7 +10,7 @@ use super::{World, all_ready, name};
 use crate::facts::backups::runners;
 use crate::facts::upgrade;
 use crate::kind::Problem;
-use crate::query::major_upgrade::{explain, preview};
+use crate::review::major_upgrade::{explain, preview};
 use crate::state::command::{CommandKind, Verb};
 use crate::state::{OperationKind, State, UpgradeSpec, UpgradeStep};
 

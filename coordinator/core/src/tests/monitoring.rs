@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::kinds::catalog::preview;
 use crate::model::program;
-use crate::query::spec_file;
+use crate::spec::spec_file;
 
 const GRAFANA: &str =
     "edge: { kind: gateway }\ngrafana: { kind: grafana, host: grafana.example.com, viewer_groups: [staff] }";

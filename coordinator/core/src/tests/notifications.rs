@@ -7,13 +7,13 @@ use serde_json::json;
 
 use super::outages::{fixture, report, upgraded};
 use super::*;
-use crate::query::metrics::Outside;
-use crate::query::notifications::Tracker;
-use crate::query::problems;
-use crate::query::view::{self, Local};
+use crate::describe::certificates::Outside;
+use crate::problems;
+use crate::report::notifications::Tracker;
 use crate::state::OperationKind;
 use crate::state::format::{decode_command, decode_state, encode_command, encode_state};
 use crate::state::notifications::{NotifyChange, OUTBOX_MAX};
+use crate::status::view::{self, Local};
 
 fn set_receivers(world: &mut World, receivers: serde_json::Value) {
     let present = PlatformSpec::clone(world.state.spec().unwrap());

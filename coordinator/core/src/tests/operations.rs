@@ -271,8 +271,8 @@ fn an_update_to_another_major_version_stops_after_the_first_member() {
     world.run_until("paused", |s| s.operations.values().any(|op| op.needs_operator.is_some()));
     let reason = world.operation(1).needs_operator.clone().unwrap().reason;
     assert!(reason.text().contains("PostgreSQL 15.20 and 16.1 are different major versions"), "{reason}");
-    let local = crate::query::view::Local { now: world.now, ..Default::default() };
-    let page = crate::query::view::service(&world.state, &local, &name("pg-main")).unwrap().details;
+    let local = crate::status::view::Local { now: world.now, ..Default::default() };
+    let page = crate::status::view::service(&world.state, &local, &name("pg-main")).unwrap().details;
     assert!(page.iter().any(|line| line.starts_with("versions: ")), "{page:?}");
     assert!(page.contains(&"backup: none".to_owned()), "{page:?}");
 }
@@ -288,8 +288,8 @@ fn only_an_automatic_rollback_is_reported_as_one() {
     world.run_until("rolled back", |s| calm(s) && all_ready(s));
     world.run_for(Millis::seconds(5));
     let said = |world: &World| {
-        let local = crate::query::view::Local { now: world.now, ..Default::default() };
-        let page = crate::query::view::service(&world.state, &local, &name("pg-main")).unwrap().details;
+        let local = crate::status::view::Local { now: world.now, ..Default::default() };
+        let page = crate::status::view::service(&world.state, &local, &name("pg-main")).unwrap().details;
         page.iter().any(|line| line.starts_with("rolled back automatically"))
     };
     assert!(said(&world));

@@ -4,8 +4,8 @@ use muster_model::reason::MemberFlag;
 use serde_json::json;
 
 use super::*;
-use crate::query::view::{self, Local};
 use crate::state::format::{FORMAT_4, decode_state, encode_state};
+use crate::status::view::{self, Local};
 
 pub(super) fn fixture(file: &str) -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(file)

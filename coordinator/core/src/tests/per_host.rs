@@ -6,9 +6,10 @@ use serde_json::{Value, json};
 use super::app_secrets::{plan_of, upgraded};
 use super::*;
 use crate::facts::kind_of;
-use crate::query::{explain, host_removal, view, what_if};
 use crate::reconcile::{Release, release_host};
+use crate::review::{host_removal, what_if};
 use crate::state::{Member, OperationKind, Outcome};
+use crate::status::{explain, view};
 
 fn nodes(mut settings: Value) -> Arc<PlatformSpec> {
     for (key, value) in [("kind", json!("app")), ("image", json!("agent:1")), ("per_host", json!(true))] {

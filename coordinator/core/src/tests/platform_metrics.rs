@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use super::*;
-use crate::query::metrics::{Outside, platform};
+use crate::describe::certificates::Outside;
+use crate::report::metrics::platform;
 use crate::state::OperationKind;
 use crate::state::format::{STATE_FORMAT, decode_command, decode_state, encode_command, encode_state};
 

@@ -8,7 +8,8 @@ use muster_model::time::Timestamp;
 use super::{World, name};
 use crate::model::backup::key_secret;
 use crate::plan::certificates::gateway::unused;
-use crate::query::{platform_export, spec_file};
+use crate::review::platform_export;
+use crate::spec::spec_file;
 use crate::state::command::CommandKind;
 use crate::state::platform_backup::{
     FOREIGN_REPOSITORY, Import, PlatformBackupChange, PlatformSnapshot, SecretDetails,

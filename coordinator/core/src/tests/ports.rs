@@ -5,7 +5,7 @@ use muster_spec::{Parsed, parse};
 
 use super::*;
 use crate::placement::ports;
-use crate::query::dry_run;
+use crate::review::dry_run;
 
 /// A service that publishes `port`. `more` adds fields to the port's entry.
 fn publishing(service: &str, port: &str, more: &str) -> String {

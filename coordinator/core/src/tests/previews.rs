@@ -2,7 +2,7 @@
 
 use super::claims::{apply_file, plan_of, world};
 use super::name;
-use crate::query::detail::details;
+use crate::status::detail::details;
 
 #[test]
 fn an_untested_program_is_a_preview_and_causes_no_refusal_or_change() {

@@ -4,7 +4,7 @@ use muster_model::view::{Diagnostic, PlanView};
 use muster_spec::{Parsed, parse};
 
 use super::*;
-use crate::query::dry_run;
+use crate::review::dry_run;
 
 /// A spec with one service of each kind whose data restricts changes.
 const PLACED: &str = "\

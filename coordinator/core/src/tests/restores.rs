@@ -16,11 +16,11 @@ use muster_property::committed;
 use serde_json::{Value, json};
 
 use super::{World, all_ready, host_id, locks, name};
+use crate::describe::kept;
 use crate::facts::restore::{awaited, incompleteness, result};
 use crate::plan::published;
-use crate::query::kept;
-use crate::query::restore::{Request, recall, restore};
 use crate::reconcile::hosts::blocks::blocks;
+use crate::review::restore::{Request, recall, restore};
 use crate::state::command::{Command, CommandKind, Verb};
 use crate::state::format::{decode_command, decode_state, encode_command, encode_state};
 use crate::state::platform_backup::PlatformBackupChange;

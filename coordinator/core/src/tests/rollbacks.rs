@@ -125,7 +125,7 @@ fn a_database_rollback_keeps_the_etcd_version_that_served() {
         roll_back(&mut world, on_failure);
         assert_eq!(versions(&world, "pg-main"), ["15".to_owned()].into());
         assert_eq!(versions(&world, "pg-main-etcd"), ["3.6.1".to_owned()].into());
-        let page = crate::query::detail::details(&world.state, &name("pg-main"), world.now);
+        let page = crate::status::detail::details(&world.state, &name("pg-main"), world.now);
         let told = "pg-main-etcd keeps image muster/etcd:3.6.1: 3.5.9 is older than 3.6.1";
         assert!(page.iter().any(|line| line.starts_with(told)), "{page:?}");
     }
@@ -210,7 +210,7 @@ fn the_version_that_served_can_be_written_again_after_one_that_never_did() {
     world.run_until("it asks", asks);
     let refused = |version: &str| -> Vec<String> {
         let (written, places) = (spec(cache(version, "pause")), muster_spec::Places::default());
-        let plan = crate::query::dry_run::plan(&world.state, &written, &places, world.now, &[]);
+        let plan = crate::review::dry_run::plan(&world.state, &written, &places, world.now, &[]);
         plan.refusals.into_iter().map(|one| one.message).collect()
     };
     let older = refused("7.0.14");

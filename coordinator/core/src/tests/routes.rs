@@ -7,9 +7,9 @@ use muster_model::time::{Millis, Timestamp};
 use serde_json::{Value, json};
 
 use super::{World, all_ready, name};
+use crate::describe::routes::{details, notices};
 use crate::plan::certificates::gateway::{self as needs, Job, Work};
 use crate::plan::{published, routing, secret_names};
-use crate::query::routes::{details, notices};
 use crate::state::command::CommandKind;
 use crate::state::{CertificateNote, RouteSecretChange};
 

@@ -11,10 +11,10 @@ use serde_json::Value;
 use super::{World, name, spec};
 use crate::kinds::JOB_EXIT;
 use crate::model::observed::Observed;
-use crate::query::view::{self, Local};
 use crate::state::command::{CommandKind, Verb};
 use crate::state::format::STATE_FORMAT;
 use crate::state::{Member, NeedsOperator, OperationKind, State};
+use crate::status::view::{self, Local};
 
 /// The programs in gateways and jobs.
 #[derive(Default)]

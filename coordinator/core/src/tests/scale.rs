@@ -38,7 +38,7 @@ fn a_single_database_becomes_a_cluster_on_the_same_data_etcd_member_by_member() 
     let restarts = world.restarts.len();
     let first = world.state.members_of(&name("pg-main"))[&1].0;
     let places = muster_spec::Places::default();
-    let view = crate::query::dry_run::plan(&world.state, &spec(postgres()), &places, world.now, &[]);
+    let view = crate::review::dry_run::plan(&world.state, &spec(postgres()), &places, world.now, &[]);
     assert_eq!(view.refusals, Vec::new());
     assert!(view.placement.iter().any(|line| line.contains("one at a time")), "{:?}", view.placement);
     world.apply_spec(&spec(postgres()));

@@ -5,9 +5,12 @@ use muster_model::view::{DrillScheduleView, DrillVerdict, PlanSection, PlanView}
 use serde_json::json;
 
 use super::*;
+use crate::describe::certificates::Outside;
+use crate::describe::drill_schedules;
 use crate::model::drill::DrillStep;
-use crate::query::metrics::{self, Outside};
-use crate::query::{drill_schedules, dry_run, platform_export, spec_file};
+use crate::report::metrics;
+use crate::review::{dry_run, platform_export};
+use crate::spec::spec_file;
 use crate::state::command::Verb;
 use crate::state::format::{STATE_FORMAT, decode_command, decode_state, encode_command, encode_state};
 use crate::state::{BackupChange, OperationKind};

@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use super::app_secrets::{app, plan_of, serves, upgraded};
 use super::*;
-use crate::query::app_review::removal_refusal;
-use crate::query::view;
+use crate::review::app_review::removal_refusal;
 use crate::state::OperationKind;
+use crate::status::view;
 
 fn media() -> Value {
     json!({ "name": "media", "path": "/media", "from": "web" })

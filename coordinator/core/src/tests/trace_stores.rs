@@ -2,7 +2,7 @@
 
 use super::name;
 use crate::kinds::catalog::preview;
-use crate::query::spec_file;
+use crate::spec::spec_file;
 
 #[test]
 fn both_stores_get_their_retention() {

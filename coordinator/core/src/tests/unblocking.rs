@@ -420,7 +420,7 @@ fn a_stopped_update_blocks_the_updates_after_it() {
 fn status_shows_a_stopped_update_while_it_is_incomplete() {
     let mut world = World::with_postgres();
     let told = |state: &State| {
-        let view = crate::query::view::platform(state, &crate::query::view::Local::default()).unwrap();
+        let view = crate::status::view::platform(state, &crate::status::view::Local::default()).unwrap();
         view.notices
             .iter()
             .filter(|line| line.contains("resume it with `muster service update pg-main`"))

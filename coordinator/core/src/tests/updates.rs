@@ -10,9 +10,10 @@ use serde_json::json;
 use super::health::{running, status};
 use super::outages::fixture;
 use super::*;
-use crate::query::{bundle, readiness, updates};
+use crate::report::{bundle, readiness};
 use crate::state::format::{FORMAT_5, decode_state, encode_state};
 use crate::state::notifications::NotifyChange;
+use crate::updates;
 
 impl World {
     pub(super) fn pending_updates(&self) -> String {

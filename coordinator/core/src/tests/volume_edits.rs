@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::kept_data::wiki;
 use super::{World, host_id, name, spec};
 use crate::model::rollback::Scope;
-use crate::query::{dry_run, revisions};
+use crate::review::{dry_run, revisions};
 use crate::state::command::CommandKind;
 
 fn said(world: &World, services: Value) -> String {

@@ -3,7 +3,7 @@
 use muster_model::view::{CoordinatorView, LossView};
 
 use super::*;
-use crate::query::what_if::{coordinators_down, hosts_down};
+use crate::review::what_if::{coordinators_down, hosts_down};
 
 pub fn group() -> Vec<CoordinatorView> {
     let one = |id: u64| CoordinatorView {

@@ -1,7 +1,7 @@
 //! `muster ca`: lists the trusted CAs and starts a rotation.
 
+use muster_core::describe::certificates;
 use muster_core::plan::certificates::signed_by_previous_ca;
-use muster_core::query::certificates;
 use muster_core::state::command::CommandKind;
 use muster_core::state::{CaFollower, State};
 use muster_model::time::Timestamp;

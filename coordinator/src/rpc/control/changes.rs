@@ -8,13 +8,14 @@ use muster_core::apply::{refusal as apply_refusal, remembered};
 use muster_core::facts::drill::refusal as drill_refusal;
 use muster_core::facts::{holds, kind_of as kind_of_service};
 use muster_core::plan::secrets::rotation_of;
-use muster_core::query::host_removal;
-use muster_core::query::spec_file::{Options, with_setting};
-use muster_core::query::view::operation as operation_view;
 use muster_core::reconcile::{
     maintenance_refusal, replace_refusal, request_refusal, role_refusal, rollback_of, rollback_refusal, woken,
 };
+use muster_core::review::host_removal;
+use muster_core::spec::spec_file::{Options, with_setting};
+use muster_core::spec::validate::check;
 use muster_core::state::command::{Command, CommandKind, Rejected, Reply, Verb};
+use muster_core::status::view::operation as operation_view;
 
 use muster_core::state::{Operation, OperationKind, State, TokenRole};
 use muster_model::ids::{HostId, LogIndex, Name, OperationId};
@@ -36,7 +37,6 @@ use crate::cluster::group;
 use crate::cluster::proposer::ChangeError;
 
 use crate::rpc::errors;
-use crate::rpc::validate::check;
 
 /// The default lifetime of a join token.
 const TOKEN_LIFE: Duration = Duration::from_secs(15 * 60);
@@ -279,7 +279,7 @@ impl Controls {
         if let Some(why) = rollback_refusal(state, &service, &kind) {
             return Err(errors::refused_as("rollback-refused", format!("cannot roll back {service}: {why}")));
         }
-        if let Some(mount) = muster_core::query::host_access::restored_mount(state, &service, &kind)
+        if let Some(mount) = muster_core::describe::host_access::restored_mount(state, &service, &kind)
             && role != Role::Admin
         {
             return Err(Status::permission_denied(format!(
@@ -473,7 +473,7 @@ impl Controls {
         request: pb::RemoveServiceRequest,
     ) -> Result<Response<pb::Changed>, Status> {
         let service = name("service", &request.service)?;
-        if let Some(why) = muster_core::query::app_review::removal_refusal(&*self.read().await?, &service) {
+        if let Some(why) = muster_core::review::app_review::removal_refusal(&*self.read().await?, &service) {
             return Err(errors::refused_as("service-in-use", format!("cannot remove {service}: {why}")));
         }
         let what = CommandKind::RemoveService { service, destroy: request.destroy_data };

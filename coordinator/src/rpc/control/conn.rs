@@ -1,9 +1,9 @@
 //! `muster conn`: the connections of a service, with passwords and the CA's path filled in.
 
+use muster_core::describe::connection;
 use muster_core::kind::CA;
-use muster_core::query::connection;
-use muster_core::query::view::endpoints;
 use muster_core::state::State;
+use muster_core::status::view::endpoints;
 use muster_model::connection::{ConnDetails, ConnectionView};
 use muster_model::ids::Name;
 use muster_model::view::ConnView;

@@ -1,6 +1,6 @@
 //! `muster doctor`.
 
-use muster_core::query::{bundle, readiness};
+use muster_core::report::{bundle, readiness};
 use muster_model::view::FindingView;
 use muster_runtime::simulated;
 use serde_json::Value;

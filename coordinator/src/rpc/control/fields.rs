@@ -6,6 +6,7 @@ use muster_model::ids::Name;
 use muster_proto::control as pb;
 use muster_runtime::access;
 use muster_runtime::rpc::SPEC_MAX;
+use muster_spec::catalog::{SUPPLIED_LEN_MAX, Supplied};
 use tonic::{Request, Status};
 
 pub fn name(field: &str, text: &str) -> Result<Name, Status> {
@@ -41,4 +42,20 @@ pub fn limited(yaml: &str) -> Result<(), Status> {
         )));
     }
     Ok(())
+}
+
+/// The field `catalog` of a request.
+///
+/// # Errors
+/// It is too large or malformed.
+pub fn supplied(json: &[u8]) -> Result<Supplied, Status> {
+    match json.len() {
+        0 => Ok(Supplied::default()),
+        1..=SUPPLIED_LEN_MAX => serde_json::from_slice(json).map_err(|error| {
+            Status::invalid_argument(format!("catalog: {}", muster_spec::plain(&error.to_string())))
+        }),
+        length => {
+            Err(Status::invalid_argument(format!("catalog: {length} bytes, the limit is {SUPPLIED_LEN_MAX}")))
+        }
+    }
 }

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_core::query::spec_file::Options;
-use muster_core::query::{image_review, platform_export};
+use muster_core::review::{image_review, platform_export};
+use muster_core::spec::spec_file::Options;
+use muster_core::spec::validate;
 use muster_core::state::State;
 use muster_core::state::command::CommandKind;
 use muster_core::state::platform_backup::{Import, PlatformBackupChange, SecretDetails};
@@ -23,7 +24,7 @@ use tonic::{Response, Status};
 use super::{Controls, limited, pins, view};
 use crate::leader::image_queries::survey;
 use crate::leader::sessions::json;
-use crate::rpc::{errors, validate};
+use crate::rpc::errors;
 
 const SURVEY: Duration = Duration::from_secs(3);
 /// Longest name of a secret, and longest id of a platform or a snapshot, in bytes.

@@ -1,7 +1,7 @@
 //! `muster data files`: relays a list or an archive of kept data from its host.
 
+use muster_core::describe::kept::{self, Location};
 use muster_core::model::backup::KIND;
-use muster_core::query::kept::{self, Location};
 use muster_core::state::State;
 use muster_core::state::command::CommandKind;
 use muster_proto::agents::{KeptRead, ProgramRequest};

@@ -1,6 +1,6 @@
 //! Previews and starts the major upgrade of a database.
 
-use muster_core::query::major_upgrade::preview;
+use muster_core::review::major_upgrade::preview;
 use muster_core::state::command::CommandKind;
 use muster_core::state::{OperationKind, UpgradeSpec};
 use muster_proto::control as pb;

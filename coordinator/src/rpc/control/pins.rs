@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use muster_core::images::Need;
 use muster_core::kinds::WRITER_IMAGE;
-use muster_core::query::image_review;
-use muster_core::query::image_review::Reviewed;
-use muster_core::query::spec_file::Options;
+use muster_core::review::image_review;
+use muster_core::review::image_review::Reviewed;
+use muster_core::spec::spec_file::Options;
+use muster_core::spec::validate::validate_spec_with;
 use muster_core::state::State;
 use muster_model::ids::Name;
 use muster_model::image::pin::{Content, PINS_FEATURE};
@@ -22,9 +23,9 @@ use muster_runtime::simulated;
 use muster_spec::Parsed;
 use tonic::{Response, Status};
 
+use super::fields::supplied;
 use super::{Controls, limited, name, view};
 use crate::leader::image_queries::{resolve, survey};
-use crate::rpc::validate::{supplied, validate_spec_with};
 
 const SURVEY: Duration = Duration::from_secs(3);
 /// For a review with its lookups; below a client's deadline for one call.

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use muster_core::query::restore::{self, Accepted, Request};
-use muster_core::query::spec_file::Options;
-use muster_core::query::{kept, kept_directory};
+use muster_core::describe::kept;
+use muster_core::review::kept_directory;
+use muster_core::review::restore::{self, Accepted, Request};
+use muster_core::spec::spec_file::Options;
+use muster_core::spec::validate::check;
 use muster_core::state::State;
 use muster_core::state::command::{CommandKind, Reply};
 use muster_model::backup::Source;
@@ -17,7 +19,6 @@ use tonic::{Response, Status};
 
 use super::{Controls, name};
 use crate::rpc::errors;
-use crate::rpc::validate::check;
 
 /// The longest id of a lineage, a backup or kept data, in bytes.
 const ID_LEN_MAX: usize = 128;

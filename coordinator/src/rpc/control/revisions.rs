@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use muster_core::images::Survey;
 use muster_core::model::rollback::Scope;
-use muster_core::query::revisions;
 use muster_core::reconcile::rollback_refusal;
+use muster_core::review::revisions;
 use muster_core::state::command::CommandKind;
 use muster_core::state::format::{FORMAT_4, FORMAT_5};
 use muster_core::state::{OperationKind, Service, State};

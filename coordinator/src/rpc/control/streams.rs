@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_core::query::view::events;
 use muster_core::state::command::CommandKind;
 use muster_core::state::{AuditEntry, Phase, State};
+use muster_core::status::view::events;
 use muster_model::ids::{HostId, MemberId, Name, Slot};
 use muster_model::plan::{COMMANDS_FEATURE, TELEMETRY_FEATURE};
 use muster_model::view::AuditView;

@@ -1,6 +1,6 @@
 //! The spans of an apply up to its commit: those of this coordinator, and those that the client reports.
 
-use muster_core::query::traces::{commit, of_apply};
+use muster_core::status::traces::{commit, of_apply};
 use muster_model::ids::LogIndex;
 use muster_model::time::Timestamp;
 use muster_model::trace::{Span, TRACE_METADATA};

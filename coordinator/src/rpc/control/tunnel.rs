@@ -4,11 +4,11 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::time::Duration;
 
+use muster_core::describe::connection;
 use muster_core::kind::connection::Entrance;
-use muster_core::query::connection;
-use muster_core::query::tunnel::{self, Route};
 use muster_core::state::State;
 use muster_core::state::command::CommandKind;
+use muster_core::status::tunnel::{self, Route};
 use muster_model::connection::{TUNNEL_FEATURE, TunnelView};
 use muster_model::ids::{HostId, MemberId, Slot};
 use muster_proto::agents::{TunnelFrame, TunnelRequest, to_agent};

@@ -6,12 +6,15 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use muster_core::images::Survey;
-use muster_core::query::spec_file::Options;
-use muster_core::query::{image_review, patching, updates};
 use muster_core::reconcile::held_updates;
+use muster_core::review::image_review;
+use muster_core::spec::spec_file::Options;
+use muster_core::spec::validate::check;
 use muster_core::state::command::CommandKind;
 use muster_core::state::format::FORMAT_5;
 use muster_core::state::{OperationKind, State};
+use muster_core::updates;
+use muster_core::updates::patching;
 use muster_model::ids::{LogIndex, Name};
 use muster_model::image::query::{ImageQuery, Pin};
 use muster_model::image::reference::Reference;
@@ -24,7 +27,6 @@ use super::Controls;
 use super::pins::read_pins;
 use crate::leader::image_queries::{ask, survey};
 use crate::rpc::errors;
-use crate::rpc::validate::check;
 
 /// For one request to an agent. Three fit into a client's deadline.
 const AGENT: Duration = Duration::from_secs(3);

@@ -1,7 +1,7 @@
 //! The backup settings: what they add to a spec, their spellings, and their errors.
 
-use muster_coordinator::rpc::validate::{validate_spec, validate_spec_with};
-use muster_core::query::spec_file::Options;
+use muster_core::spec::spec_file::Options;
+use muster_core::spec::validate::{validate_spec, validate_spec_with};
 use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, ServiceBackup};
 

@@ -1,6 +1,6 @@
 //! Scheduled drills in a spec: their stored form, and their errors.
 
-use muster_coordinator::rpc::validate::validate_spec;
+use muster_core::spec::validate::validate_spec;
 use muster_model::spec::ScheduledDrill;
 
 use super::schema::Editor;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use muster_coordinator::rpc::validate::validate_spec;
+use muster_core::spec::validate::validate_spec;
 
 fn pages(path: &Path) -> Vec<PathBuf> {
     match std::fs::read_dir(path) {

@@ -21,7 +21,7 @@ use std::panic::catch_unwind;
 use std::path::Path;
 use std::time::Duration;
 
-use muster_coordinator::rpc::validate::validate_spec;
+use muster_core::spec::validate::validate_spec;
 use muster_model::spec::PlatformSpec;
 use muster_model::view::Diagnostic;
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! Property tests of full validation: a damaged file is either accepted, or rejected with a position and a hint.
 
-use muster_coordinator::rpc::validate::validate_spec;
+use muster_core::spec::validate::validate_spec;
 use muster_property::{Target, json, text};
 
 const WORDS: [&str; 26] = [

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use boon::{Compiler, SchemaIndex, Schemas};
-use muster_coordinator::rpc::validate::validate_spec;
+use muster_core::spec::validate::validate_spec;
 use serde_json::Value;
 
 use super::{mutate, tree, valid};
@@ -14,7 +14,7 @@ fn committed() -> PathBuf {
 }
 
 fn text() -> String {
-    let schema = muster_core::query::schema::of_spec();
+    let schema = muster_core::spec::schema::of_spec();
     serde_json::to_string_pretty(&schema).expect("plain data always has a JSON form") + "\n"
 }
 
@@ -27,7 +27,7 @@ pub struct Editor {
 impl Editor {
     pub fn new() -> Self {
         let mut compiler = Compiler::new();
-        compiler.add_resource("spec.json", muster_core::query::schema::of_spec()).expect("a document");
+        compiler.add_resource("spec.json", muster_core::spec::schema::of_spec()).expect("a document");
         let mut schemas = Schemas::new();
         let index = compiler.compile("spec.json", &mut schemas).expect("a schema");
         Self { schemas, index }

@@ -1,7 +1,7 @@
 //! The spellings of Compose and Kubernetes give the same stored spec as Muster's own, or an error that names the cause.
 
-use muster_coordinator::rpc::validate::validate_spec;
 use muster_core::model::drill::DrillSpec;
+use muster_core::spec::validate::validate_spec;
 use muster_model::spec::PlatformSpec;
 use serde_json::{Value, json};
 

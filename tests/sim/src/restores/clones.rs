@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use muster_core::facts::clones::{latest, refreshed_from};
-use muster_core::query::restore::{self, Request};
+use muster_core::review::restore::{self, Request};
 use muster_core::state::Outcome;
 use muster_core::state::command::{CommandKind, Verb};
 use muster_model::ids::{MemberId, OperationId};

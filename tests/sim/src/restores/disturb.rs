@@ -1,7 +1,7 @@
 //! The faults of the restore and clone series, and the operator's responses.
 
 use muster_agent::container::status::ContainerPhase;
-use muster_core::query::restore;
+use muster_core::review::restore;
 use muster_core::state::SwapStep;
 use muster_core::state::command::{CommandKind, Verb};
 

@@ -12,7 +12,7 @@ pub use quarantine::Quarantine;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_core::query::restore::{self, Request};
+use muster_core::review::restore::{self, Request};
 use muster_core::state::command::{CommandKind, Verb};
 use muster_core::state::format::STATE_FORMAT;
 use muster_core::state::platform_backup::PlatformSnapshot;

@@ -126,7 +126,7 @@ fn a_replica_with_a_volume_is_replaced_after_its_host_is_lost_but_a_single_membe
 fn a_companion_that_is_no_longer_added_is_removed_unless_it_has_data() {
     let mut world = running("  w: { kind: wiki, cache: true }", 1);
     assert!(world.state.services.contains_key(&name("w-cache")));
-    assert!(crate::query::app_review::removal_refusal(&world.state, &name("w-db")).is_some());
+    assert!(crate::review::app_review::removal_refusal(&world.state, &name("w-db")).is_some());
     apply_wiki(&mut world, "  w: { kind: wiki }");
     world.run_until("the cache is gone", |state| !state.services.contains_key(&name("w-cache")));
 

@@ -10,8 +10,9 @@ use muster_spec::catalog::{Bundle, MANIFEST_FILE, Supplied};
 
 use super::*;
 use crate::kinds::catalog::preview;
-use crate::query::spec_file::{self, Options};
-use crate::query::{claims, dry_run};
+use crate::review::dry_run;
+use crate::spec::claims;
+use crate::spec::spec_file::{self, Options};
 
 const WIKI: &str = include_str!("../../../fixtures/manifest-1.yaml");
 const MACROS: &str = "{% macro quoted(text) %}\n{{ text }} {{ text | xml }} {{ text | property }} {{ text | shell }}\n{% endmacro %}\n";

@@ -33,7 +33,7 @@ pub fn read_standby(fields: &mut Fields<'_>) -> Option<Standby> {
 }
 
 fn read(fields: &mut Fields<'_>) -> Standby {
-    // A spec that is applied now gets a shorter default with `failover: automatic`: see `core/query/updates/settings.rs`.
+    // A spec that is applied now gets a shorter default with `failover: automatic`: see `core/spec/newer_settings.rs`.
     let every = fields.span("every", 1, DAY_S).unwrap_or(Millis::seconds(60));
     let max_freeze = fields.span("max_freeze", 1, 60).unwrap_or(Millis::seconds(5));
     let usual = Millis(3 * every.max(CopySchedule::SLOW).0 + 30_000);
