@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-use muster_coordinator::lifecycle::data_dir::DataDir;
-use muster_coordinator::lifecycle::{init, rebuild, recovery, run, snapshots};
+use muster_coordinator::data_dir::DataDir;
+use muster_coordinator::lifecycle::{init, rebuild, recovery, run};
 use muster_coordinator::rpc::admin;
+use muster_coordinator::snapshots;
 use muster_model::ids::Name;
 use muster_model::spec::Span;
 use muster_runtime::identity::Role;

@@ -14,8 +14,8 @@ use muster_runtime::certificate::CaFacts;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::group;
-use crate::lifecycle::init::certificate_life;
-use crate::lifecycle::run::Parts;
+use crate::pki::certificate_life;
+use crate::shared::Parts;
 
 /// Agents report to a new leader within this time.
 const REPORTS_WITHIN: Duration = Duration::from_secs(2);

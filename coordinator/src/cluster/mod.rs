@@ -3,9 +3,8 @@
 pub mod checks;
 pub mod dialer;
 pub mod group;
+pub mod hello;
 pub mod log_time;
-pub mod membership;
 pub mod proposer;
-pub mod quorum;
 pub mod replica;
 pub mod wall_clock;

@@ -3,19 +3,17 @@
 //! A clock that jumps far ahead does lasting damage: the log's time never decreases, and renewed certificates are not yet
 //! valid. But a step can also be a correction, after a suspension or a boot with an unset clock, so the peers decide.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use muster_consensus::Consensus;
 use muster_model::time::Millis;
 use muster_runtime::certificate::BACKDATED;
 use muster_runtime::clock::{Clock, SharedClock};
-use muster_runtime::tasks::OnError;
 use muster_runtime::tls::Tls;
 
 use crate::cluster::checks::Checks;
-use crate::cluster::membership::{HelloOutcome, WAIT, check};
-use crate::lifecycle::run::Parts;
+use crate::cluster::hello::{HelloOutcome, WAIT, check};
 
 /// The largest step accepted without confirmation. Certificates signed after it are still valid on a clock five minutes
 /// slow.
@@ -90,25 +88,17 @@ impl Clock for FilteredClock {
     }
 }
 
-/// Starts the task that has the peers confirm large steps.
-pub fn start(parts: &Parts) {
-    let (parts, stop) = (parts.clone(), parts.tasks.token());
-    parts.tasks.clone().spawn("clock", OnError::Log, async move {
-        stop.run_until_cancelled(watch(&parts)).await;
-        Ok::<(), Infallible>(())
-    });
-}
-
-async fn watch(parts: &Parts) {
+/// Has the peers confirm large steps, until the future is dropped.
+pub async fn confirm_steps(clock: Arc<FilteredClock>, consensus: Consensus, tls: Arc<Tls>) {
     let mut previous: Option<Reading> = None;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let unconfirmed = parts.filtered_clock.unconfirmed();
+        let unconfirmed = clock.unconfirmed();
         let before = std::mem::replace(&mut previous, unconfirmed);
         let Some(reading) = unconfirmed else { continue };
-        let by_s = (i128::from(reading.wall_ms) - i128::from(parts.filtered_clock.now_ms())) / 1_000;
-        if majority_confirms(parts, reading).await {
-            *parts.filtered_clock.accepted() = reading;
+        let by_s = (i128::from(reading.wall_ms) - i128::from(clock.now_ms())) / 1_000;
+        if majority_confirms(&clock, &consensus, &tls, reading).await {
+            *clock.accepted() = reading;
             tracing::info!(%by_s, "the system clock was stepped; accepting the new time, which a majority of coordinators \
                  confirms");
         } else if before.is_none_or(|before| !before.fits(reading)) {
@@ -122,11 +112,16 @@ async fn watch(parts: &Parts) {
 }
 
 /// Whether a majority of the voters, counting this node, confirms a reading. Always true for a single coordinator.
-async fn majority_confirms(parts: &Parts, reading: Reading) -> bool {
+async fn majority_confirms(
+    clock: &FilteredClock,
+    consensus: &Consensus,
+    tls: &Tls,
+    reading: Reading,
+) -> bool {
     // TLS uses the new time: if the old one was far behind, no certificate is valid by it yet.
-    let (trust, pins) = (Arc::clone(parts.tls.trust()), Arc::clone(parts.tls.pins()));
-    let tls = Tls::new(None, trust, pins, Arc::clone(&parts.filtered_clock.machine));
-    let status = parts.consensus.status();
+    let (trust, pins) = (Arc::clone(tls.trust()), Arc::clone(tls.pins()));
+    let tls = Tls::new(None, trust, pins, Arc::clone(&clock.machine));
+    let status = consensus.status();
     let checks = Checks { clock_ms: Some(reading.wall_ms), ..Checks::default() };
     let (mut agree, mut all) = (1, 1);
     for other in status.members.iter().filter(|member| member.voter && member.node.id != status.node) {

@@ -13,7 +13,7 @@ use muster_proto::agents::{PlanUpdate, to_agent};
 use muster_runtime::clock::next_tick;
 
 use super::{Leader, TICK};
-use crate::leader::sessions::json;
+use crate::shared::sessions::json;
 
 impl Leader {
     pub(super) async fn distribute_plans(&self) {

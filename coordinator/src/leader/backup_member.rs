@@ -15,7 +15,7 @@ use tonic::Streaming;
 use zeroize::Zeroizing;
 
 use super::Leader;
-use super::exec::ExecStreams;
+use crate::shared::exec::ExecStreams;
 
 /// The error code for a `muster-backup` that does not run or cannot be reached.
 pub const UNAVAILABLE: &str = "backup-service-unavailable";

@@ -7,7 +7,7 @@ use muster_consensus::{Member, Status};
 
 use super::Leader;
 use crate::cluster::group::{self, reachable};
-use crate::cluster::membership::{HelloOutcome, hello};
+use crate::cluster::hello::{HelloOutcome, hello};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of a membership change or leadership transfer.

@@ -15,8 +15,8 @@ use muster_runtime::clock::next_tick;
 use super::Leader;
 use super::throttle::Throttle;
 use crate::leader::image_queries::{ask, survey};
-use crate::leader::pushes::{Order, Purpose};
-use crate::lifecycle::run::Parts;
+use crate::shared::Parts;
+use crate::shared::pushes::{Order, Purpose};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// Longest wait for the hosts' inventories.

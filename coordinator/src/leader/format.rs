@@ -7,8 +7,7 @@ use muster_core::state::format::STATE_FORMAT;
 use muster_model::image::pin::PINS_FEATURE;
 
 use super::Leader;
-use crate::cluster::membership::supports;
-use crate::rpc::identity::format_feature;
+use crate::cluster::hello::{format_feature, supports};
 
 /// Longest wait for another coordinator, and the interval of that check.
 const GREETING: Duration = Duration::from_secs(2);

@@ -18,8 +18,8 @@ use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::leader::sessions::json;
-use crate::lifecycle::run::Parts;
+use crate::shared::Parts;
+use crate::shared::sessions::json;
 
 /// Longest response, in bytes: an inventory of some thousand images.
 const RESPONSE_MAX: usize = 1 << 20;

@@ -10,7 +10,6 @@ mod coordinators;
 mod copies;
 mod drill_group;
 mod entry;
-pub mod exec;
 mod format;
 mod image_backups;
 pub(crate) mod image_queries;
@@ -20,15 +19,10 @@ mod notify;
 mod observe;
 mod pins;
 mod platform_snapshots;
-pub mod pushes;
 mod reconcile;
 mod route_secrets;
-pub mod sessions;
 mod state_copies;
-pub mod tag_cache;
 mod throttle;
-
-pub use liveness::LivenessTracker;
 
 use std::time::Duration;
 
@@ -39,7 +33,7 @@ use tokio::sync::{Mutex, watch};
 
 use crate::cluster::group;
 use crate::cluster::proposer::ChangeError;
-use crate::lifecycle::run::Parts;
+use crate::shared::Parts;
 
 /// The polling interval while nothing changes.
 const TICK: Duration = Duration::from_millis(250);

@@ -13,7 +13,7 @@ use muster_model::observed::Report;
 use muster_runtime::clock::next_tick;
 
 use super::{Leader, TICK};
-use crate::leader::sessions::SessionView;
+use crate::shared::sessions::SessionView;
 
 /// Reports that arrive within this time are processed together.
 const GATHER: Duration = Duration::from_millis(50);

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use muster_model::ids::Name;
 use muster_proto::identity as pb;
 use muster_proto::identity::identity_client::IdentityClient;
-use muster_runtime::ca::{Ca, LEAF_LIFETIME};
+use muster_runtime::ca::Ca;
 use muster_runtime::clock::SystemClock;
 use muster_runtime::context::Context;
 use muster_runtime::dial::{self, Endpoints};
@@ -21,7 +21,8 @@ use muster_runtime::secret::Secret;
 use muster_runtime::tls::join_config;
 use muster_runtime::token::{JoinToken, TokenKind};
 
-use crate::lifecycle::data_dir::{DataDir, KnownCoordinator, NodeFile};
+use crate::data_dir::{DataDir, KnownCoordinator, NodeFile};
+use crate::pki::certificate_life;
 
 /// Options of [`init`].
 #[derive(Debug)]
@@ -116,13 +117,6 @@ pub fn import_instructions(context: &Path) -> String {
         context.display(),
         name.display()
     )
-}
-
-/// The lifetime of certificates: 30 days. Renewal tests override it with `MUSTER_CERTIFICATE_LIFE_S`.
-#[must_use]
-pub fn certificate_life() -> Duration {
-    let value = std::env::var("MUSTER_CERTIFICATE_LIFE_S").ok().and_then(|text| text.parse().ok());
-    value.map_or(LEAF_LIFETIME, Duration::from_secs)
 }
 
 /// Options of [`join`].

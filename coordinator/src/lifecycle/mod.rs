@@ -1,8 +1,8 @@
-//! Creating, running, saving and recovering a coordinator.
+//! Creating, running and recovering a coordinator.
 
-pub mod data_dir;
 pub mod init;
+mod membership;
 pub mod rebuild;
 pub mod recovery;
+mod renew;
 pub mod run;
-pub mod snapshots;

@@ -26,10 +26,11 @@ use muster_runtime::identity::{Identity, Role};
 use muster_runtime::seal::SealKey;
 use muster_runtime::secret::Secret;
 
-use crate::lifecycle::data_dir::{DataDir, NodeFile};
-use crate::lifecycle::init::{Init, certificate_life, first_operator, import_instructions, known};
+use crate::data_dir::{DataDir, NodeFile};
+use crate::lifecycle::init::{Init, first_operator, import_instructions, known};
 use crate::lifecycle::recovery::{RecoveredState, finish_interrupted, rejoin_commands, start_incarnation};
 use crate::pki::authority::{CA_KEY, FORMER_CA, bound_to, record};
+use crate::pki::certificate_life;
 
 /// The first node ID and term. Both can restart at 1, because the new group accepts no message from the old one.
 const NODE: u64 = 1;

@@ -19,9 +19,9 @@ use muster_model::time::Timestamp;
 use muster_runtime::clock::SystemClock;
 use muster_runtime::snapshot_file::{self, STATE_MAX};
 
-use crate::cluster::membership::{HelloOutcome, hello};
+use crate::cluster::hello::{HelloOutcome, hello};
 use crate::cluster::replica::Replica;
-use crate::lifecycle::data_dir::{DataDir, KnownCoordinator, NodeFile, group_name};
+use crate::data_dir::{DataDir, KnownCoordinator, NodeFile, group_name};
 use crate::pki::authority::{is_issuer, issue_offline, record};
 
 /// The gap left after the last known log index, so that new entries do not reuse indexes that only lost coordinators had.

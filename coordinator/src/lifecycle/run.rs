@@ -21,37 +21,37 @@ use muster_runtime::net::Listener;
 use muster_runtime::rpc::MESSAGE_MAX;
 use muster_runtime::server::{self, Limits};
 use muster_runtime::simulated;
+use muster_runtime::spool::Spool;
 use muster_runtime::tasks::{OnError, TaskGroup, termination};
 use muster_runtime::tls::Tls;
 use tonic::service::Routes;
 
 use crate::cluster::dialer::TlsDialer;
 use crate::cluster::log_time::LogTime;
-use crate::cluster::membership;
-use crate::cluster::membership::StopReason;
 use crate::cluster::proposer::{ChangeError, Proposer};
-use crate::cluster::quorum::Quorum;
 use crate::cluster::replica::Replica;
 use crate::cluster::wall_clock::{self, FilteredClock};
-use crate::leader;
-use crate::leader::exec::{ExecSessions, TunnelSessions};
-use crate::leader::pushes::Pushes;
-use crate::leader::sessions::Sessions;
-use crate::leader::tag_cache::TagCache;
-use crate::leader::{Leader, LivenessTracker};
-use crate::lifecycle::data_dir::{DataDir, NodeFile};
-use crate::lifecycle::snapshots;
+use crate::data_dir::{DataDir, NodeFile};
+use crate::leader::{self, Leader};
+use crate::lifecycle::membership::{self, StopReason};
+use crate::lifecycle::renew;
 use crate::pki::authority::{Authority, CA_KEY, record};
-use crate::pki::renew;
 use crate::pki::revoked::Revoked;
 use crate::rpc::agents::AgentSessions;
 use crate::rpc::control::Controls;
 use crate::rpc::identity::Identities;
 use crate::rpc::refusal_log::RefusalLog;
 use crate::rpc::{access_table, admin};
-use crate::telemetry::traces::Traces;
-use crate::telemetry::{self, Outboxes};
-use muster_runtime::spool::Spool;
+use crate::shared::Parts;
+use crate::shared::exec::{ExecSessions, TunnelSessions};
+use crate::shared::liveness::LivenessTracker;
+use crate::shared::outbox::Outboxes;
+use crate::shared::pushes::Pushes;
+use crate::shared::quorum::Quorum;
+use crate::shared::sessions::Sessions;
+use crate::shared::tag_cache::TagCache;
+use crate::shared::traces::Traces;
+use crate::{snapshots, telemetry};
 
 /// Timeout of the leadership transfer at shutdown.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -62,46 +62,6 @@ const DRAIN: Duration = Duration::from_secs(5);
 
 /// The message size limit of the `Identity` service, which needs no authentication. The largest valid join is below 10 KiB.
 const IDENTITY_MAX: usize = 16 * 1024;
-
-/// The components of a running coordinator; cheap to clone.
-#[derive(Clone)]
-pub struct Parts {
-    pub consensus: Consensus,
-    pub replica: Replica,
-    pub proposer: Proposer,
-    /// CA and secrets.
-    pub authority: Authority,
-    /// Connected agents.
-    pub sessions: Sessions,
-    /// Recent lookups in registries.
-    pub tags: TagCache,
-    /// Image transfers to hosts.
-    pub pushes: Pushes,
-    /// The archives of those transfers.
-    pub spool: Spool,
-    /// `muster exec` sessions that wait for their agents.
-    pub exec_sessions: ExecSessions,
-    /// Tunnels that wait for their agents.
-    pub tunnels: TunnelSessions,
-    /// The hosts' liveness, while this node is the leader.
-    pub liveness: LivenessTracker,
-    /// Its contact with a quorum and with agents.
-    pub quorum: Quorum,
-    /// The traces in progress.
-    pub traces: Traces,
-    /// A random ID of this process, to detect another process with the same identity.
-    pub run: String,
-    pub tls: Arc<Tls>,
-    /// The system clock without unconfirmed large steps.
-    pub clock: SharedClock,
-    /// The same clock by its concrete type, for confirming steps.
-    pub filtered_clock: Arc<FilteredClock>,
-    /// The platform's time.
-    pub time: LogTime,
-    /// Log lines and spans that wait for an agent.
-    pub outboxes: Outboxes,
-    pub tasks: TaskGroup,
-}
 
 #[derive(Debug)]
 pub struct RunOptions {
@@ -159,8 +119,7 @@ pub async fn start(
         .map_err(|error| PermanentError(error.to_string()))?;
     let log = open(&data_dir.path("log")).context("opening the Raft log")?;
     let parts = start_parts(data_dir, &node, log, &tls, clock).await?;
-    follow_log_time(&parts);
-    wall_clock::start(&parts);
+    keep_time(&parts);
     // Before the port opens: a join needs the CA key in the state.
     match data_dir.bootstrap_ca()? {
         Some(ca) => bootstrap_platform(data_dir, &node, &parts, &ca).await?,
@@ -181,10 +140,17 @@ fn wildcard_address(advertise: SocketAddr) -> SocketAddr {
     SocketAddr::new(any, advertise.port())
 }
 
-fn follow_log_time(parts: &Parts) {
+/// Starts the tasks that follow the log's time and confirm steps of the wall clock.
+fn keep_time(parts: &Parts) {
     let (stop, follow) = (parts.tasks.token(), parts.time.clone().follow(parts.consensus.watch_applied()));
     parts.tasks.spawn("time", OnError::Log, async move {
         stop.run_until_cancelled(follow).await;
+        Ok::<(), std::convert::Infallible>(())
+    });
+    let (stop, clock) = (parts.tasks.token(), Arc::clone(&parts.filtered_clock));
+    let confirm = wall_clock::confirm_steps(clock, parts.consensus.clone(), Arc::clone(&parts.tls));
+    parts.tasks.spawn("clock", OnError::Log, async move {
+        stop.run_until_cancelled(confirm).await;
         Ok::<(), std::convert::Infallible>(())
     });
 }

@@ -18,7 +18,7 @@ use muster_runtime::https::{Client, retry_after};
 use muster_runtime::simulated;
 use serde_json::Value;
 
-use crate::lifecycle::run::Parts;
+use crate::shared::Parts;
 
 /// Short enough for a test to end within the CLI's deadline.
 const TIMEOUT: Duration = Duration::from_secs(7);

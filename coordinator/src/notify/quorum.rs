@@ -11,8 +11,8 @@ use muster_runtime::tasks::OnError;
 use tokio::time::sleep;
 
 use super::{empty_message, send};
-use crate::cluster::quorum;
-use crate::lifecycle::run::Parts;
+use crate::shared::Parts;
+use crate::shared::quorum;
 
 /// Between checks, and the longest one. They also give a last known state its age.
 const CHECK: Duration = Duration::from_secs(2);

@@ -22,7 +22,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::cluster::proposer::Proposer;
 use crate::cluster::replica::Replica;
-use crate::lifecycle::init::certificate_life;
+use crate::pki::certificate_life;
 
 pub use muster_core::state::CA_KEY;
 

@@ -18,8 +18,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{UnixListener, UnixStream};
 
 use crate::cluster::group;
-use crate::lifecycle::data_dir::DataDir;
-use crate::lifecycle::run::Parts;
+use crate::data_dir::DataDir;
+use crate::shared::Parts;
 
 const SOCKET: &str = "admin.sock";
 /// The longest request or response, in bytes.

@@ -30,12 +30,12 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::cluster::group;
 use crate::cluster::replica::Replica;
 use crate::leader::ack::ack;
-use crate::leader::exec::{ExecSessions, ExecStreams, TunnelSessions, TunnelStreams};
-use crate::leader::pushes::Pushes;
-use crate::leader::sessions::{AgentRun, NoSession, Sessions};
-use crate::lifecycle::run::Parts;
 use crate::rpc;
 use crate::rpc::intake::Intake;
+use crate::shared::Parts;
+use crate::shared::exec::{ExecSessions, ExecStreams, TunnelSessions, TunnelStreams};
+use crate::shared::pushes::Pushes;
+use crate::shared::sessions::{AgentRun, NoSession, Sessions};
 use muster_runtime::spool::Spool;
 
 /// The heartbeat interval.

@@ -65,10 +65,10 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::cluster::group;
-use crate::cluster::quorum;
-use crate::leader::sessions::json;
-use crate::lifecycle::run::Parts;
 use crate::rpc::errors;
+use crate::shared::Parts;
+use crate::shared::quorum;
+use crate::shared::sessions::json;
 use client::Client;
 use fields::{actor, audited, caller, limited, name};
 

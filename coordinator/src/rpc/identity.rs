@@ -26,16 +26,13 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::cluster::checks::{Findings, read_checks, write_findings};
 use crate::cluster::group;
-use crate::cluster::membership::WAIT;
+use crate::cluster::hello::{PROGRAM, WAIT, format_feature};
 use crate::cluster::proposer::Proposer;
 use crate::cluster::replica::Replica;
 use crate::cluster::wall_clock::FilteredClock;
-use crate::lifecycle::init::certificate_life;
 use crate::pki::authority::Authority;
+use crate::pki::certificate_life;
 use crate::rpc::errors;
-
-/// The name and version that this binary reports.
-pub const PROGRAM: &str = concat!("muster-coordinator ", env!("CARGO_PKG_VERSION"));
 
 /// The most certificates that [`IdentityService::renew`] allows one key per hour, or per third of their lifetime if shorter.
 const RENEWALS_MAX: usize = 8;
@@ -64,12 +61,6 @@ pub struct Identities {
     pub run: String,
     /// Confirms the clock steps of peers.
     pub clock: Arc<FilteredClock>,
-}
-
-/// The feature that a coordinator confirms if it reads this state format.
-#[must_use]
-pub fn format_feature(format: u32) -> String {
-    format!("state-format-{format}")
 }
 
 #[tonic::async_trait]

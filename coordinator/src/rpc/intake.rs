@@ -11,7 +11,7 @@ use muster_runtime::spool::Spool;
 use muster_runtime::tasks::{OnError, TaskGroup};
 use tonic::{Code, Status};
 
-use crate::leader::pushes::Pushes;
+use crate::shared::pushes::Pushes;
 
 /// How long a part that has overtaken others waits for them. It is then dropped, and the client sends it again.
 const REORDER: Duration = Duration::from_secs(3);

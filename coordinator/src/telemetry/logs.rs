@@ -6,8 +6,8 @@ use std::time::Duration;
 use muster_runtime::clock::next_tick;
 use muster_runtime::telemetry::recent::{OWN, Taken};
 
-use super::Outbox;
-use crate::lifecycle::run::Parts;
+use crate::shared::Parts;
+use crate::shared::outbox::Outbox;
 
 const EVERY: Duration = Duration::from_secs(1);
 /// Bytes of text in one batch. With one more line, and escaped as JSON, it still fits in the outbox.

@@ -13,7 +13,7 @@ use muster_runtime::simulated;
 use tokio::sync::Semaphore;
 
 use crate::cluster::group;
-use crate::lifecycle::run::Parts;
+use crate::shared::Parts;
 
 /// The platform's page is computed for one scrape at a time, so that scrapes take at most one core.
 static COMPUTING: Semaphore = Semaphore::const_new(1);

@@ -2,10 +2,7 @@
 
 pub mod logs;
 pub mod metrics;
-mod outbox;
 pub mod traces;
-
-pub use outbox::{Outbox, Outboxes};
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -13,7 +10,7 @@ use std::future::Future;
 use muster_runtime::metrics::ListenAddress;
 use muster_runtime::tasks::OnError;
 
-use crate::lifecycle::run::Parts;
+use crate::shared::Parts;
 
 /// Starts the tasks of all three. The failure of one is logged, and affects nothing else.
 pub fn start(parts: &Parts, listen: ListenAddress) {

@@ -1,21 +1,20 @@
 //! A coordinator's spans: follows rollouts and operations, tells agents their parent spans, and exports the result.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use muster_core::state::State;
-use muster_core::status::traces::{self, RECENT, Tracker};
-use muster_model::ids::{HostId, MemberId};
+use muster_core::status::traces::{self, RECENT};
+use muster_model::ids::MemberId;
 use muster_model::trace::{Span, SpanContext};
 use muster_proto::agents::{TraceParent, TraceParents, to_agent};
 use muster_runtime::clock::next_tick;
 use muster_runtime::otlp;
 
-use super::Outbox;
-use crate::lifecycle::run::Parts;
+use crate::shared::Parts;
+use crate::shared::outbox::Outbox;
+use crate::shared::traces::Parents;
 
 /// The names under which a trace store lists the spans of coordinators and of the CLI.
 pub const COORDINATOR: &str = "muster-coordinator";
@@ -23,51 +22,8 @@ pub const COORDINATOR: &str = "muster-coordinator";
 pub const CLI: &str = "muster";
 
 const PERIOD: Duration = Duration::from_millis(500);
-/// Spans that wait in each queue; the oldest are dropped.
-const QUEUE_MAX: usize = 4096;
 /// Spans in one batch, which keeps it well below the outbox's limit.
 const BATCH: usize = 200;
-
-type Parents = BTreeMap<MemberId, SpanContext>;
-
-/// The traces in progress; cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub struct Traces(Arc<Mutex<Tables>>);
-
-#[derive(Debug, Default)]
-struct Tables {
-    tracker: Tracker,
-    /// Spans that every coordinator derives. The leader exports them; a follower keeps the recent ones in case it is elected.
-    derived: VecDeque<Span>,
-    /// Spans that only this coordinator has, with their program.
-    own: VecDeque<(&'static str, Span)>,
-    /// What each agent was told last, and in which session.
-    sent: BTreeMap<HostId, (u64, Parents)>,
-}
-
-impl Traces {
-    fn tables(&self) -> MutexGuard<'_, Tables> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Queues spans for export.
-    pub fn record(&self, program: &'static str, spans: impl IntoIterator<Item = Span>) {
-        bounded(&mut self.tables().own, spans.into_iter().map(|span| (program, span)));
-    }
-}
-
-impl Tables {
-    fn follow(&mut self, parts: &Parts) -> Arc<State> {
-        let (state, applies) = parts.replica.state_and_applies();
-        bounded(&mut self.derived, self.tracker.follow(&state, applies, parts.time.now()));
-        state
-    }
-}
-
-fn bounded<T>(queue: &mut VecDeque<T>, more: impl IntoIterator<Item = T>) {
-    queue.extend(more);
-    queue.drain(..queue.len().saturating_sub(QUEUE_MAX));
-}
 
 /// Sends each agent its members' parent spans if they have changed. The leader calls this before it sends plans.
 pub fn tell_agents(parts: &Parts) {

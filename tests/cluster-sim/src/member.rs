@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use muster_cluster_tests::operator::Operator;
 use muster_consensus::SnapshotPolicy;
-use muster_coordinator::lifecycle::data_dir::DataDir;
+use muster_coordinator::data_dir::DataDir;
 use muster_coordinator::lifecycle::init::{self, Init, Join};
-use muster_coordinator::lifecycle::run::{self, Parts, RunOptions};
-use muster_coordinator::lifecycle::snapshots::Schedule;
+use muster_coordinator::lifecycle::run::{self, RunOptions};
+use muster_coordinator::shared::Parts;
+use muster_coordinator::snapshots::Schedule;
 use muster_model::ids::Name;
 use muster_runtime::clock::SystemClock;
 use tokio::sync::Notify;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use muster_coordinator::lifecycle::run::Parts;
+use muster_coordinator::shared::Parts;
 use muster_core::state::format::encode_state;
 
 /// The observations so far.

@@ -1,4 +1,4 @@
-//! Design rules: the direction of imports in the core, the agent and the CLI, and unique reason codes.
+//! Design rules: the direction of imports in the core, the coordinator, the agent and the CLI, and unique reason codes.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +21,23 @@ pub const CORE_LAYERS: &[&str] = &[
     "review",
     "problems",
     "report",
+];
+
+/// The modules of `muster-coordinator`. Each may import only those before it.
+pub const COORDINATOR_LAYERS: &[&str] = &[
+    "data_dir",
+    "cluster",
+    "pki",
+    "secrets",
+    "entry",
+    "shared",
+    "status",
+    "snapshots",
+    "notify",
+    "telemetry",
+    "leader",
+    "rpc",
+    "lifecycle",
 ];
 
 /// The modules of `muster-agent`. Each may import only those before it.
@@ -151,6 +168,20 @@ mod tests {
         assert!(wrong.is_empty(), "{wrong:#?}");
     }
 
+    /// Also requires a layer for each file directly in `folder`.
+    fn assert_fully_layered(folder: &str, layers: &[&str]) {
+        assert_layered(folder, layers);
+        for (path, _) in product(folder) {
+            let module = path.split(['/', '.']).next().unwrap();
+            assert!(layers.contains(&module) || ["lib", "main"].contains(&module), "{path} is in no layer");
+        }
+    }
+
+    #[test]
+    fn the_coordinator_imports_only_downwards() {
+        assert_fully_layered("coordinator/src", COORDINATOR_LAYERS);
+    }
+
     #[test]
     fn the_core_imports_only_downwards() {
         assert_layered("coordinator/state/src", STATE_LAYERS);
@@ -176,14 +207,7 @@ mod tests {
 
     #[test]
     fn the_cli_imports_only_downwards() {
-        assert_layered("cli/src", CLI_LAYERS);
-        for (path, _) in product("cli/src") {
-            let module = path.split(['/', '.']).next().unwrap();
-            assert!(
-                CLI_LAYERS.contains(&module) || ["lib", "main"].contains(&module),
-                "{path} is in no layer"
-            );
-        }
+        assert_fully_layered("cli/src", CLI_LAYERS);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use muster_model::ids::HostId;
 use muster_proto::agents::{CollectReply, CollectRequest};
 use tonic::Status;
 
-use crate::lifecycle::run::Parts;
+use crate::shared::Parts;
 
 /// How long a request waits for a batch.
 const WAIT: Duration = Duration::from_secs(20);

@@ -15,7 +15,7 @@ use tonic::{Response, Status};
 
 use super::{Controls, view};
 use crate::cluster::group;
-use crate::cluster::membership::{HelloOutcome, hello};
+use crate::cluster::hello::{HelloOutcome, hello};
 use crate::rpc::errors;
 
 /// How long a listing waits for a quorum before it uses the local view.
@@ -173,7 +173,7 @@ fn detail(
     let here = node.id == group.node;
     let program = match answers.get(&node.id) {
         Some(HelloOutcome::Hello(reply, _)) => Some(reply.program.clone()),
-        _ if here => Some(crate::rpc::identity::PROGRAM.to_owned()),
+        _ if here => Some(crate::cluster::hello::PROGRAM.to_owned()),
         _ => None,
     };
     let matched = if here { Some(group.last_log) } else { member.matched }.filter(|_| agreed);

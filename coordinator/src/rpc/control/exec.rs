@@ -16,9 +16,9 @@ use tonic::{Response, Status, Streaming};
 
 use super::{Controls, Outputs, audited};
 use crate::cluster::group;
-use crate::leader::exec::ExecStreams;
-use crate::lifecycle::run::Parts;
 use crate::rpc::errors;
+use crate::shared::Parts;
+use crate::shared::exec::ExecStreams;
 
 /// The most arguments of a command, and their total size in bytes.
 const ARGV_MAX: usize = 64;

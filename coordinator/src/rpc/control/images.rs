@@ -21,9 +21,9 @@ use tonic::{Code, Request, Response, Status};
 use super::{Controls, audited, host_of, view};
 use crate::cluster::group;
 use crate::leader::image_queries::{add_logins, ask, free_memory};
-use crate::leader::pushes::{Order, Purpose};
 use crate::rpc::errors;
 use crate::rpc::intake::Intake;
+use crate::shared::pushes::{Order, Purpose};
 
 /// Longest time for one push.
 const DEADLINE_MAX: Duration = Duration::from_secs(24 * 3600);

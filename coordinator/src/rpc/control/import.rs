@@ -23,8 +23,8 @@ use tonic::{Response, Status};
 
 use super::{Controls, limited, pins, view};
 use crate::leader::image_queries::survey;
-use crate::leader::sessions::json;
 use crate::rpc::errors;
+use crate::shared::sessions::json;
 
 const SURVEY: Duration = Duration::from_secs(3);
 /// Longest name of a secret, and longest id of a platform or a snapshot, in bytes.

@@ -23,8 +23,8 @@ use super::run::{attach, propose};
 use super::script::Script;
 use super::{Controls, Views, exec, view};
 use crate::leader::image_queries::survey;
-use crate::lifecycle::run::Parts;
 use crate::rpc::errors;
+use crate::shared::Parts;
 
 const POLL: Duration = Duration::from_millis(500);
 

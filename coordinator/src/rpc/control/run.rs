@@ -15,9 +15,9 @@ use tonic::{Response, Status, Streaming};
 
 use super::streams::service_in;
 use super::{Controls, Outputs, audited, exec};
-use crate::leader::exec::ExecStreams;
-use crate::lifecycle::run::Parts;
 use crate::rpc::errors;
+use crate::shared::Parts;
+use crate::shared::exec::ExecStreams;
 
 /// How often the state is checked for the container's start.
 const POLL: Duration = Duration::from_millis(50);

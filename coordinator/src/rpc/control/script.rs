@@ -6,9 +6,9 @@ use muster_proto::control as pb;
 use tonic::Status;
 
 use super::exec;
-use crate::leader::exec::ExecStreams;
-use crate::lifecycle::run::Parts;
 use crate::rpc::errors;
+use crate::shared::Parts;
+use crate::shared::exec::ExecStreams;
 
 const OUTPUT_MAX: usize = 4 << 20;
 

@@ -20,8 +20,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
 use super::{Controls, Lines, Snapshot, Views, stored_logs};
-use crate::leader::sessions::json;
 use crate::rpc::errors;
+use crate::shared::sessions::json;
 
 /// Bytes of one message of a snapshot.
 const CHUNK: usize = 256 * 1024;
@@ -96,7 +96,7 @@ impl Controls {
             .await?;
         let state = self.read().await?;
         let term = self.parts.consensus.status().term;
-        let made = simulated::blocking(move || crate::lifecycle::snapshots::file(&state, term)).await;
+        let made = simulated::blocking(move || crate::snapshots::file(&state, term)).await;
         let file = made.map_err(|error| Status::internal(error.to_string()))?;
         let file = file.ok_or_else(|| Status::unavailable("the platform is not ready"))?;
         if file.len() as u64 > muster_runtime::snapshot_file::STATE_MAX {

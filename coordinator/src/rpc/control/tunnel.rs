@@ -22,9 +22,9 @@ use tonic::{Response, Status, Streaming};
 
 use super::conn::{ca_path, no_such_user};
 use super::{Controls, name};
-use crate::leader::exec::TunnelStreams;
-use crate::leader::sessions::json;
 use crate::rpc::errors;
+use crate::shared::exec::TunnelStreams;
+use crate::shared::sessions::json;
 
 /// Longest wait for the operator's first message, and for the agent's call.
 const FIRST: Duration = Duration::from_secs(5);

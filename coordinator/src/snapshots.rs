@@ -13,9 +13,9 @@ use muster_runtime::snapshot_file::{self, Head};
 use muster_runtime::state_dir::{PRIVATE, create_private_dir, write_atomic};
 use muster_runtime::tasks::OnError;
 
-use crate::lifecycle::data_dir::DataDir;
-use crate::lifecycle::run::Parts;
-use crate::rpc::identity::PROGRAM;
+use crate::cluster::hello::PROGRAM;
+use crate::data_dir::DataDir;
+use crate::shared::Parts;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SUFFIX: &str = ".muster-snapshot";

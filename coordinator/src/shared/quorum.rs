@@ -10,7 +10,7 @@ use muster_model::ids::HostId;
 use muster_model::time::Millis;
 use muster_model::view::Staleness;
 
-use crate::lifecycle::run::Parts;
+use crate::shared::Parts;
 
 /// An agent without a leader tries every coordinator within this time.
 const CONTACT: Duration = Duration::from_secs(12);

@@ -10,8 +10,8 @@ use muster_runtime::clock::next_tick;
 use muster_runtime::keys::NodeKey;
 use muster_runtime::tasks::OnError;
 
-use crate::lifecycle::data_dir::{DataDir, KnownCoordinator, NodeFile};
-use crate::lifecycle::run::Parts;
+use crate::data_dir::{DataDir, KnownCoordinator, NodeFile};
+use crate::shared::Parts;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
