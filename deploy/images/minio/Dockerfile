@@ -1,7 +1,8 @@
-# image: muster/minio:2026-02-12-p1
+# image: muster/minio:2026-02-12-p2
 # variant: minio-2026-02-12 muster/minio:2026-02-12
+# variant: minio-2026-02-12-p1 muster/minio:2026-02-12-p1
 # The MinIO server at the last commit of its archived repository with the changes in fixes/, and `member`, the entrypoint of
-# every image of kind `s3`. The variant is the same build, for specs that name the tag of Muster 0.1 and 0.2.
+# every image of kind `s3`. The variants are the same build, for specs that name the tag of an earlier Muster.
 # Both are static; the image has no shell. MinIO servers compare checksums, so all hosts need the same build.
 # memory-mib: 1536
 # disk-mib: 4096
@@ -24,6 +25,8 @@ COPY fixes fixes
 RUN set -eu; \
     cd "$(go list -m -f '{{.Dir}}' github.com/minio/minio)"; \
     replace() { sed -i -E "s/^(func (\(\w+ \*?$2\) )?)($3\()/\1upstream\u\3/" "cmd/$1"; }; \
+    replace auth-handler.go '' checkRequestAuthTypeWithVID; \
+    replace bucket-policy.go '' getConditionValues; \
     replace erasure-object.go erasureObjects getObjectFileInfo; \
     replace metacache-walk.go xlStorage WalkDir; \
     replace object-handlers.go objectAPIHandlers PutObjectExtractHandler; \

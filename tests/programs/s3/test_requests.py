@@ -1,17 +1,24 @@
-"""A request without a valid signature stores nothing, and ordinary clients work: at a single server, a member and the proxies."""
+"""A request without a valid signature stores nothing, no request overrides a policy's conditions, and ordinary clients work: at a
+single server, a member and the proxies."""
 import base64
 import http.client
 import io
+import json
 import os
 import subprocess
 import tarfile
+import zipfile
 import zlib
 from typing import Any, NamedTuple
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import quote, urlencode, urlsplit
 
+import boto3
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
+from botocore.config import Config
 from botocore.credentials import Credentials
+from botocore.exceptions import ClientError
+from lab import wait
 from servers import BUCKET, ROOT, SECRET, Servers, client, read
 from urllib3 import encode_multipart_formdata
 
@@ -20,6 +27,21 @@ SEALED_KEY = "X-Minio-Replication-Server-Side-Encryption-Sealed-Key"
 SELECT = (b"<SelectObjectContentRequest><Expression>select * from s3object</Expression><ExpressionType>SQL</ExpressionType>"
           b"<InputSerialization><CSV/></InputSerialization><OutputSerialization><CSV/></OutputSerialization></SelectObjectContentRequest>")
 
+# Condition keys that a plain GET cannot satisfy, with a value that a policy accepts.
+CLAIMS = ("sub iss aud jti upn name groups given_name family_name middle_name nickname preferred_username profile picture website email "
+          "gender birthdate phone_number address scope client_id")
+SERVER_KEYS = dict.fromkeys([
+    *(f"aws:{name}" for name in "CurrentTime EpochTime SecureTransport SourceIp UserAgent principaltype userid username groups".split()),
+    *(f"s3:{name}" for name in "versionid signatureversion signatureAge authType LocationConstraint prefix delimiter max-keys".split()),
+    *(f"s3:object-lock-{name}" for name in "mode legal-hold retain-until-date remaining-retention-days".split()),
+    *(f"jwt:{name}" for name in CLAIMS.split()),
+    "s3:ExistingObjectTag/a", "s3:RequestObjectTag/a", "s3:RequestObjectTagKeys", "ldap:user", "svc:DurationSeconds",
+], "forged")
+# These are meant to test a header.
+HEADER_KEYS = {"aws:Referer": "forged", "s3:x-amz-copy-source": "forged/key", "s3:x-amz-metadata-directive": "COPY",
+               "s3:x-amz-content-sha256": "forged", "s3:x-amz-server-side-encryption": "AES256",
+               "s3:x-amz-server-side-encryption-customer-algorithm": "AES256", "s3:x-amz-server-side-encryption-aws-kms-key-id": "forged"}
+
 
 class Request(NamedTuple):
     url: str
@@ -27,9 +49,9 @@ class Request(NamedTuple):
     body: bytes = b""
     method: str = "PUT"
 
-    def signed(self, secret: str = SECRET) -> "Request":
+    def signed(self, secret: str = SECRET, user: Credentials | None = None) -> "Request":
         request = AWSRequest(self.method, self.url, {"X-Amz-Content-SHA256": "UNSIGNED-PAYLOAD"} | self.headers)
-        SigV4Auth(Credentials(ROOT, secret), "s3", "us-east-1").add_auth(request)
+        SigV4Auth(user or Credentials(ROOT, secret), "s3", "us-east-1").add_auth(request)
         return self._replace(headers=dict(request.headers))
 
     def adding(self, headers: dict[str, str]) -> "Request":
@@ -86,6 +108,90 @@ def unsafe_requests(s3: Any, upload: str) -> dict[str, tuple[int, Request]]:
     }
 
 
+def get(url: str, headers: dict[str, str] | None = None, method: str = "GET") -> Request:
+    return Request(url, headers or {}, method=method)
+
+
+def allow(action: str, condition: dict[str, Any] | None = None, effect: str = "Allow") -> dict[str, Any]:
+    resources = [f"arn:aws:s3:::{BUCKET}/*"] * (action != "ListBucket") + [f"arn:aws:s3:::{BUCKET}"] * (action in ("*", "ListBucket"))
+    return {"Effect": effect, "Action": [f"s3:{action}"], "Resource": resources} | ({"Condition": condition} if condition else {})
+
+
+def equals(key: str, value: str) -> dict[str, Any]:
+    return {"StringEquals": {key: [value]}}
+
+
+def allow_anybody(s3: Any, *statements: dict[str, Any]) -> None:
+    statements = [statement | {"Principal": {"AWS": ["*"]}} for statement in statements]
+    s3.put_bucket_policy(Bucket=BUCKET, Policy=json.dumps({"Version": "2012-10-17", "Statement": statements}))
+
+
+def user_with(s3: Any, *statements: dict[str, Any]) -> Credentials:
+    """Temporary keys with a policy of their own."""
+    sts = boto3.client("sts", endpoint_url=s3.meta.endpoint_url, region_name="us-east-1", aws_access_key_id=ROOT,
+                       aws_secret_access_key=SECRET, config=Config(proxies={}))
+    policy = json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+    def assume_role() -> dict[str, str]:
+        try:
+            return sts.assume_role(RoleArn="arn:aws:iam:::role/none", RoleSessionName="test", Policy=policy)["Credentials"]
+        except ClientError as error:
+            raise AssertionError(error) from error
+    # A server loads its users after it has started to serve root.
+    keys = wait("temporary keys", assume_role, 60)
+    return Credentials(keys["AccessKeyId"], keys["SecretAccessKey"], keys["SessionToken"])
+
+
+def client_of(s3: Any, user: Credentials) -> Any:
+    return client(s3.meta.endpoint_url, aws_access_key_id=user.access_key, aws_secret_access_key=user.secret_key, aws_session_token=user.token)
+
+
+def forgeries(url: str, key: str, value: str) -> dict[str, Request]:
+    """Reads of `url` that offer a value for a condition key, in each spelling."""
+    name = key.partition(":")[2]
+    canonical = "-".join(word.capitalize() for word in name.split("-"))
+    pair, value = f"{quote(name, safe='')}={quote(value, safe='')}", quote(value, safe="")
+    encoded = "".join(f"%{byte:02X}" for byte in name.encode())
+    queries = [pair, f"{name}={value}", f"{canonical}={value}", f"{name.upper()}={value}", f"{encoded}={value}",
+               pair.replace("_", "%5F"), f"{name}=&{pair}&{pair}", f"a=b;{pair}"]
+    requests = {f"?{query}": get(f"{url}?{query}") for query in queries}
+    if key in SERVER_KEYS and "/" not in name:
+        requests[f"header {name}"] = get(url, {name: value})
+    return requests
+
+
+def old_version_requests(base: str, old: str) -> dict[str, Request]:
+    url, extract = f"{base}/page.zip?versionId={old}", {"X-Minio-Extract": "true"}
+    suffixes = ["", "&versionid=", "&versionid", "&Versionid=", "&%76ersionid=", ";versionid=", "&versionId=", "&partNumber=1"]
+    suffixes += [f"&{part}{forged}" for part in ("tagging", "attributes", "acl", "retention") for forged in ("", "&versionid=")]
+    requests = {f"{method} {suffix}": get(url + suffix, {"X-Amz-Object-Attributes": "ETag"}, method) for suffix in suffixes
+                for method in ("GET", "HEAD")}
+    return requests | {
+        "header": get(url, {"Versionid": ""}),
+        "null": get(f"{base}/page.zip?versionId=null"),
+        "null, forged": get(f"{base}/page.zip?versionId=null&versionid="),
+        "padded": get(f"{base}/page.zip?versionId=%20{old}"),
+        "copy source in a read": get(url, {"X-Amz-Copy-Source": f"{BUCKET}/page.zip?versionId="}),
+        "copy": Request(f"{base}/stolen?versionid=", {"X-Amz-Copy-Source": f"{BUCKET}/page.zip?versionId={old}"}),
+        "file of an archive": get(f"{base}/page.zip/file?versionId={old}&versionid=", extract),
+        "select": Request(f"{url}&versionid=&select&select-type=2", {}, SELECT, "POST"),
+        "versions": get(f"{base}?versions&versionid="),
+    }
+
+
+def is_served(request: Request) -> bool:
+    return request.send().status not in (400, 403, 501)
+
+
+def is_allowed(call: Any, **parameters: Any) -> bool:
+    try:
+        return not call(Bucket=BUCKET, **parameters).get("Errors")
+    except ClientError as error:
+        if error.response["Error"]["Code"] != "AccessDenied":
+            raise
+        return False
+
+
 class Requests(Servers):
     maxDiff = None
 
@@ -134,29 +240,146 @@ class Requests(Servers):
         keys = ["trailer", "v4", "v2", "copied", "form", "rclone"]
         self.assertEqual({key: read(s3, key) for key in keys}, dict.fromkeys(keys, b"content"))
 
+    def assert_none_served(self, requests: dict[str, Request]) -> None:
+        self.assertEqual([name for name, request in requests.items() if is_served(request)], [])
+
+    def check_public_bucket(self, s3: Any) -> None:
+        base, content = f"{s3.meta.endpoint_url}/{BUCKET}", io.BytesIO()
+        with zipfile.ZipFile(content, "w") as files:
+            files.writestr("file", "old")
+        s3.put_object(Bucket=BUCKET, Key="page.zip", Body=b"unversioned")
+        s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
+        old = s3.put_object(Bucket=BUCKET, Key="page.zip", Body=content.getvalue())["VersionId"]
+        s3.put_object(Bucket=BUCKET, Key="page.zip", Body=b"new")
+        # The policy of `public: true`, and a place to copy to.
+        allow_anybody(s3, allow("GetObject", equals("s3:versionid", "")), allow("PutObject"))
+        self.assert_none_served(old_version_requests(base, old))
+        for query in ("", "v=2", "name=a.zip&user=b&v=2", f"versionId=&versionId={old}"):
+            response = get(f"{base}/page.zip?{query}").send()
+            self.assertEqual((response.status, response.getheader("Content-Length")), (200, "3"), query)
+        self.assertEqual(s3.get_object(Bucket=BUCKET, Key="page.zip", VersionId=old)["Body"].read(), content.getvalue())
+        self.assertEqual(get(presigned(s3, "page.zip", "get_object", VersionId=old)).send().status, 200)
+        s3.copy_object(Bucket=BUCKET, Key="restored", CopySource={"Bucket": BUCKET, "Key": "page.zip", "VersionId": old})
+
+    def check_every_key(self, s3: Any) -> None:
+        url, requests = f"{s3.meta.endpoint_url}/{BUCKET}/private", {}
+        s3.put_object(Bucket=BUCKET, Key="private", Body=b"private")
+        statements = {key: allow("*", equals(key, value)) for key, value in (SERVER_KEYS | HEADER_KEYS).items()}
+        allow_anybody(s3, *statements.values())
+        for key, value in (SERVER_KEYS | HEADER_KEYS).items():
+            user = user_with(s3, statements[key])
+            for name, request in forgeries(url, key, value).items():
+                requests |= {f"anonymous {name}": request, f"signed {name}": request.signed(user=user)}
+        requests["signature age"] = get(url, {"X-Amz-Signature-Age": "forged"})
+        requests["tagging"] = get(url, {"X-Amz-Tagging": "a=forged"})
+        requests["copy source"] = get(url, {"X-Amz-Copy-Source": "a/b?versionId=forged"})
+        self.assert_none_served(requests)
+        self.assertEqual(get(url, {"Referer": "forged"}).send().status, 200)
+        s3.put_object(Bucket=BUCKET, Key="private", Body=b"private", Tagging="a=forged")
+        self.assertEqual(get(url).send().status, 200)
+        s3.delete_bucket_policy(Bucket=BUCKET)
+
+    def check_listings(self, s3: Any) -> None:
+        base = f"{s3.meta.endpoint_url}/{BUCKET}"
+        limits = {"StringEquals": {"s3:prefix": ["home/"], "s3:delimiter": ["/"]}, "NumericLessThanEquals": {"s3:max-keys": ["5"]}}
+        user = user_with(s3, allow("ListBucket", limits))
+        allowed, other = {"prefix": "home/", "delimiter": "/", "max-keys": "5"}, {"prefix": "other/", "delimiter": "x", "max-keys": "6"}
+        requests = {}
+        for name, value in allowed.items():
+            url = f"{base}?{urlencode(allowed | {name: other[name]})}"
+            requests |= {f"{name}, header": get(url, {name: value}), f"{name}, repeated": get(f"{url}&{urlencode({name: value})}"),
+                         f"{name}, capitalized": get(f"{url}&{urlencode({name.title(): value})}")}
+        allow_anybody(s3, allow("ListBucket", limits))
+        self.assert_none_served(requests | {f"signed {name}": request.signed(user=user) for name, request in requests.items()})
+        self.assertEqual(get(f"{base}?{urlencode(allowed)}").send().status, 200)
+        restricted = client_of(s3, user)
+        for call in (restricted.list_objects, restricted.list_objects_v2, restricted.list_object_versions):
+            self.assertTrue(is_allowed(call, Prefix="home/", Delimiter="/", MaxKeys=5))
+        at_top = client_of(s3, user_with(s3, allow("ListBucket", equals("s3:prefix", ""))))
+        self.assertEqual([bucket["Name"] for bucket in at_top.list_buckets()["Buckets"]], [BUCKET])
+
+    def check_uploads(self, s3: Any) -> None:
+        url, name, reduced = f"{s3.meta.endpoint_url}/{BUCKET}/upload", "x-amz-storage-class", "REDUCED_REDUNDANCY"
+        allow_anybody(s3, allow("GetObject"), allow("PutObject", equals(f"s3:{name}", "STANDARD")),
+                      allow("PutObject", equals("s3:x-amz-copy-source", f"{BUCKET}/shared")))
+        self.assert_none_served({
+            "header and parameter": Request(f"{url}?{name.title()}=STANDARD", {name: reduced}),
+            "two parameters": Request(f"{url}?{name}={reduced}&{name}=STANDARD", {}),
+            "two headers": Request(url, {name: reduced, name.title(): "STANDARD"}),
+            "two sources": Request(url, {"x-amz-copy-source": f"{BUCKET}/private", "X-Amz-Copy-Source": f"{BUCKET}/shared"}),
+        })
+        self.assertEqual([request.send().status for request in (Request(url, {name: "STANDARD"}), Request(f"{url}?{name}=STANDARD", {}))], [200] * 2)
+
+    def check_conditions(self, s3: Any) -> None:
+        for check in (self.check_public_bucket, self.check_every_key, self.check_listings, self.check_uploads):
+            with self.subTest(check.__name__):
+                check(s3)
+
     def check_proxy(self, recipe: str, golden: str) -> None:
         plain, secure = self.proxy(recipe, golden, self.service(1)[0])
         self.check_refusals(plain, by_proxy=True)
         self.check_internode_read(plain)
         self.check_clients(plain)
         self.check_boto3(secure)
+        self.check_conditions(plain)
+        # The server would ignore these, so this shows that the proxy protects one that does not.
+        url = f"{plain.meta.endpoint_url}/{BUCKET}/private"
+        for request in (get(f"{url}?versionid="), get(f"{url}?Sourceip=a"), get(url, {"Username": "a"})):
+            response = request.send()
+            self.assertEqual((response.status, response.getheader("x-amz-request-id")), (403, None), request)
+        self.assertEqual(get(f"{url}?username=a").signed().send().status, 403)
 
     def test_single_server(self) -> None:
         s3 = self.service(1)[0].s3
         self.check_refusals(s3)
         self.check_clients(s3)
+        self.check_conditions(s3)
 
     def test_member(self) -> None:
         s3 = self.service(3)[0].s3
         self.check_refusals(s3)
         self.check_internode_read(s3)
         self.check_clients(s3)
+        self.check_conditions(s3)
 
     def test_proxy_with_defaults_1(self) -> None:
         self.check_proxy("haproxy", "s3/proxy")
 
     def test_proxy_with_defaults_2(self) -> None:
         self.check_proxy("haproxy-3", "haproxy/defaults-2-s3")
+
+    def test_conditions_test_the_version_that_is_used(self) -> None:
+        s3 = self.service(1)[0].s3
+        s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
+        old, _ = (s3.put_object(Bucket=BUCKET, Key="key", Body=b"")["VersionId"] for _ in range(2))
+        user = client_of(s3, user_with(s3, allow("GetObject"), allow("GetObject", equals("s3:versionid", old), "Deny"),
+                                       allow("DeleteObject", equals("s3:versionid", "")), allow("DeleteObjectVersion")))
+        found = {
+            "read": is_allowed(user.get_object, Key="key"),
+            "read, upper case": is_allowed(user.get_object, Key="key", VersionId=old.upper()),
+            "read, padded": is_allowed(user.get_object, Key="key", VersionId=f" {old}"),
+            "delete a version": is_allowed(user.delete_objects, Delete={"Objects": [{"Key": "key", "VersionId": old}]}),
+            "delete": is_allowed(user.delete_objects, Delete={"Objects": [{"Key": "key"}]}),
+        }
+        self.assertEqual([name for name, allowed in found.items() if allowed], ["read", "delete"])
+
+    def test_conditions_tell_stored_tags_from_new_ones(self) -> None:
+        s3 = self.service(3)[0].s3
+        for key in ("open", "closed"):
+            s3.put_object(Bucket=BUCKET, Key=key, Body=b"", Tagging=f"state={key}")
+        is_open, is_sealed = equals("s3:ExistingObjectTag/state", "open"), equals("s3:RequestObjectTag/state", "sealed")
+        keys = user_with(s3, allow("GetObject", is_open), allow("PutObjectTagging", is_open), allow("PutObject"), allow("PutObject", is_sealed, "Deny"))
+        user, tags, url = client_of(s3, keys), {"TagSet": [{"Key": "state", "Value": "open"}]}, f"{s3.meta.endpoint_url}/{BUCKET}/new"
+        found = {
+            "copy open": is_allowed(user.copy_object, Key="copy", CopySource=f"{BUCKET}/open"),
+            "copy open to itself": is_allowed(user.copy_object, Key="open", CopySource=f"{BUCKET}/open", MetadataDirective="REPLACE"),
+            "copy closed": is_allowed(user.copy_object, Key="copy", CopySource=f"{BUCKET}/closed", Tagging="state=open"),
+            "tag open": is_allowed(user.put_object_tagging, Key="open", Tagging=tags),
+            "tag closed": is_allowed(user.put_object_tagging, Key="closed", Tagging=tags),
+            "upload": is_served(Request(f"{url}?x-amz-tagging=state%3Dnew", {}).signed(user=keys)),
+            "upload sealed": is_served(Request(f"{url}?x-amz-tagging=state%3Dsealed", {}).signed(user=keys)),
+        }
+        self.assertEqual([name for name, allowed in found.items() if allowed], ["copy open", "copy open to itself", "tag open", "upload"])
 
     def test_a_replication_field_in_a_form_leaves_the_object_readable(self) -> None:
         s3 = self.service(1)[0].s3

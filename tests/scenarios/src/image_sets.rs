@@ -25,6 +25,7 @@ pub const ENGINES: &[&str] = &[
     "mariadb-broken",
     "minio",
     "minio-2026-02-12",
+    "minio-2026-02-12-p1",
     "minio-broken",
     "minio-next",
     "nats",

@@ -113,7 +113,7 @@ pub const REDIS: &str = "muster/redis:8.0";
 pub const REDIS_NEXT: &str = "muster/redis:8.0-next";
 pub const REDIS_BROKEN: &str = "muster/redis:8.0-broken";
 /// The default S3 image.
-pub const S3_IMAGE: &str = "muster/minio:2026-02-12-p1";
+pub const S3_IMAGE: &str = "muster/minio:2026-02-12-p2";
 /// The same with another checksum.
 pub const S3_NEXT: &str = "muster/minio:2026-02-12-next";
 /// One that exits at once.

@@ -204,7 +204,7 @@ fn what_0_1_would_misread_waits_for_format_3() {
 
 #[test]
 fn only_a_new_s3_service_gets_the_patched_image_without_naming_it() {
-    let patched = Some(json!("muster/minio:2026-02-12-p1"));
+    let patched = Some(json!("muster/minio:2026-02-12-p2"));
     let image = |world: &World| world.state.services[&name("files")].spec.settings.get("image").cloned();
     let mut new = upgraded(World::new(3));
     apply(&mut new, "files: { kind: s3 }");
@@ -214,7 +214,7 @@ fn only_a_new_s3_service_gets_the_patched_image_without_naming_it() {
     old.apply_spec(&spec(json!({ "files": { "kind": "s3" } })));
     assert_eq!(apply(&mut old, "files: { kind: s3 }").refusals, []);
     assert_eq!(image(&old), None);
-    apply(&mut old, "files: { kind: s3, image: 'muster/minio:2026-02-12-p1' }");
+    apply(&mut old, "files: { kind: s3, image: 'muster/minio:2026-02-12-p2' }");
     apply(&mut old, "files: { kind: s3 }");
     assert_eq!(image(&old), patched, "an update is not undone");
 }

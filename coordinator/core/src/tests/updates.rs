@@ -3,7 +3,7 @@
 use muster_model::image::pin::Content;
 use muster_model::image::query::{Build, Pin};
 use muster_model::packages::HostPackages;
-use muster_model::view::ProblemType;
+use muster_model::view::{ProblemType, Severity};
 use muster_property::committed;
 use serde_json::json;
 
@@ -64,6 +64,53 @@ fn a_vulnerable_image_is_a_problem_and_is_replaced_within_its_registry() {
         ["image", "proxy/image", "web/image", "proxy/picture"].map(exists),
         [true, true, false, false]
     );
+}
+
+/// The configurations of the proxies of `files`.
+fn s3_proxies(world: &World) -> Vec<String> {
+    let members = world.state.members_of(&name("files-proxy")).into_values();
+    members.map(|(_, it)| it.rendering.as_ref().unwrap().rendered.files[0].content.clone()).collect()
+}
+
+/// A running S3 service with the image and the proxy configuration of Muster 0.4.0.
+fn s3_of_0_4() -> World {
+    let files = json!({ "kind": "s3", "defaults": 2, "image": "muster/minio:2026-02-12-p1" });
+    let mut world = running(FORMAT_5, json!({ "files": files }));
+    for row in world.state.members.values_mut().filter(|row| row.slot.service == name("files-proxy")) {
+        let stored = row.rendering.as_mut().unwrap();
+        let mut rendered = (*stored.rendered).clone();
+        let config = &mut rendered.files[0].content;
+        // There, the balancing rule directly follows the refusal of disabled features.
+        let (start, rest) = config.split_once(" if disabled\n").unwrap();
+        *config = format!("{start} if disabled\n{}", &rest[rest.find("    balance leastconn").unwrap()..]);
+        stored.hash = crate::state::Rendering::hash(&rendered, stored.guard.as_deref());
+        // Renders it again, as any change of its inputs does.
+        stored.inputs.clear();
+        stored.rendered = rendered.into();
+    }
+    world.restarts.clear();
+    world
+}
+
+#[test]
+fn an_existing_s3_service_gets_the_fix_for_policy_conditions_only_as_updates() {
+    let mut world = s3_of_0_4();
+    let released = s3_proxies(&world);
+    world.run_for(Millis::seconds(30));
+    assert_eq!((s3_proxies(&world), world.restarts.len()), (released.clone(), 0));
+    assert_eq!(world.pending_updates(), "files/s3-condition-filter (reload), files/image (outage)");
+    assert!(updates::pending(&world.state).iter().all(|it| it.severity == Severity::Security));
+
+    world.take_update("files/s3-condition-filter");
+    world.run_for(Millis::seconds(30));
+    assert_eq!((world.pending_updates().as_str(), world.restarts.len()), ("files/image (outage)", 0));
+
+    let spec = world.with_update("files/image");
+    let files = &spec.services[&name("files")];
+    assert_eq!(files.image(), Some("muster/minio:2026-02-12-p2"));
+    let new = running(FORMAT_5, json!({ "files": { "kind": "s3", "defaults": 2, "image": files.image() } }));
+    assert_eq!((new.pending_updates(), s3_proxies(&new)), (String::new(), s3_proxies(&world)));
+    assert_ne!(s3_proxies(&new), released);
 }
 
 /// A database with a build of Muster 0.3, and a host with a security update.

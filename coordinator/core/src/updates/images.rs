@@ -51,7 +51,13 @@ const ADVISORIES: &[Advisory] = &[
         repository: "muster/minio",
         affected: &[(&[0], &[2026, 2, 12, 1])],
         defect: "accepts uploads without the secret key (CVE-2026-41145, CVE-2026-40344)",
-        fixed: "2026-02-12-p1",
+        fixed: "2026-02-12-p2",
+    },
+    Advisory {
+        repository: "muster/minio",
+        affected: &[(&[2026, 2, 12, 1], &[2026, 2, 12, 2])],
+        defect: "lets clients override the conditions of a policy, and read old versions in a public bucket",
+        fixed: "2026-02-12-p2",
     },
     Advisory {
         repository: "prom/prometheus",

@@ -15,6 +15,7 @@ use muster_model::view::Health;
 use muster_state::model::observed::Observed;
 
 use super::exporter::relay::Page;
+use crate::kind::correction::Correction;
 use crate::kind::defaults::Defaults;
 use crate::kind::front::{CONNECTIONS, CONNECTIONS_MAX, CONNECTIONS_MIN};
 use crate::kind::publish::{self, Publish};
@@ -122,6 +123,11 @@ impl Kind for Haproxy {
 
     fn render(&self, context: &RenderContext<'_>) -> Rendered {
         render::render(context, Settings::of(context.spec))
+    }
+
+    /// The spec of a proxy does not name its owner's kind. A correction that changes nothing for that kind is never pending.
+    fn corrections(&self, _spec: &ServiceSpec) -> &'static [Correction] {
+        &[super::s3::CONDITION_FILTER]
     }
 
     fn watchdog(&self, rendered: &Rendered) -> Option<Watchdog> {

@@ -7,6 +7,7 @@ use serde_json::json;
 use super::defaults_1;
 use super::settings::Settings;
 use super::{CONSOLE_PORT, CONSOLE_TLS_PORT, PORT, TLS_PORT, capacity, metrics};
+use crate::kind::correction::{Correction, Part, Severity};
 use crate::kind::front::{self, Check, Front, Listener, Mode, Port, Role, Server, WriteCheck, hold};
 use crate::kind::tls::Tls;
 use crate::kind::{Child, Peer, parts};
@@ -38,8 +39,20 @@ const QUORUM_CHECK: [&str; 4] = ["timeout check 15s", CHECK[0], CHECK[2], CHECK[
 const LOCAL: &str = "http-check send meth GET uri /minio/health/live ver HTTP/1.1 hdr Host minio";
 /// Protects servers that lack the rules of `deploy/images/minio/fixes/requests.go`.
 const FILTER: &str = include_str!("filter.cfg");
+/// Protects servers that lack `deploy/images/minio/fixes/conditions.go`. It uses ACLs of [`FILTER`], and is indented as it is
+/// rendered.
+const CONDITIONS: &str = include_str!("conditions.cfg");
 /// Passes on the client's scheme, which the servers use in the URLs that they return.
 const SCHEME: &str = "http-request set-header X-Forwarded-Proto https if { ssl_fc }";
+
+/// Adds [`CONDITIONS`] to the proxies.
+pub const CONDITION_FILTER: Correction = Correction {
+    code: "s3-condition-filter",
+    summary: "the proxies refuse requests that override the conditions of a policy, such as anonymous reads of old versions",
+    severity: Severity::Security,
+    is_in: |rendered| rendered.files.iter().any(|file| file.content.contains("acl sets_condition ")),
+    parts: &[Part::Text { path: "/muster/haproxy.cfg", old: "", new: CONDITIONS }],
+};
 
 /// The child service of the proxies.
 pub fn child(owner: &ServiceSpec, settings: &Settings) -> Child {
@@ -123,7 +136,8 @@ fn quorum(objects: &Listener) -> Listener {
 fn objects(name: &Name, settings: &Settings, members: &[Peer]) -> Listener {
     let erasure = settings.erasure;
     let holders = |quorum: u32| quorum.div_ceil(erasure.drives.max(1));
-    let mut options: Vec<String> = FILTER.lines().map(str::to_owned).collect();
+    let mut options: Vec<String> =
+        FILTER.lines().chain(CONDITIONS.lines().map(str::trim_start)).map(str::to_owned).collect();
     options.extend([
         "balance leastconn".to_owned(),
         "timeout http-request 10s".to_owned(),

@@ -45,6 +45,7 @@ use muster_state::state::command::TaskDraft;
 use serde_json::Value;
 
 use self::erasure::Erasure;
+pub(crate) use self::front::CONDITION_FILTER;
 use self::settings::{Mode, Settings};
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::front::Front;
@@ -349,7 +350,8 @@ impl Configurable for S3 {
         remarks.extend(settings.copy_from.iter().map(|source| {
             format!("{name}: `copy_from` starts no copy; run `muster service copy {source} {name}`")
         }));
-        if [settings::IMAGE, settings::FIRST_IMAGE].contains(&settings.image.as_str()) {
+        if [settings::IMAGE, settings::SECOND_IMAGE, settings::FIRST_IMAGE].contains(&settings.image.as_str())
+        {
             remarks.push(format!(
                 "{name}: the upstream project of {} is archived and gets no fixes; set `image:` to use another",
                 settings.image

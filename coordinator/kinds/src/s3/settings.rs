@@ -19,7 +19,9 @@ use crate::kind::tls::{self, Tls};
 use crate::kind::{Problem, claims, parts, publish};
 
 /// The image of new services, which is stored in their spec.
-pub const IMAGE: &str = "muster/minio:2026-02-12-p1";
+pub const IMAGE: &str = "muster/minio:2026-02-12-p2";
+/// The image of Muster 0.3 and 0.4.
+pub const SECOND_IMAGE: &str = "muster/minio:2026-02-12-p1";
 /// The image of Muster 0.1 and 0.2, and of every stored spec that names none.
 pub const FIRST_IMAGE: &str = "muster/minio:2026-02-12";
 /// The default name of the user and the bucket.

@@ -31,7 +31,7 @@ fn add_pins(document: &mut Value) {
             Some("postgres") => ("version", "17"),
             Some("mariadb") => ("version", "11.8"),
             Some("redis") => ("version", "8.0"),
-            Some("s3") => ("image", "muster/minio:2026-02-12-p1"),
+            Some("s3") => ("image", "muster/minio:2026-02-12-p2"),
             Some("gateway") => {
                 service["ipv6"] = json!(true);
                 continue;

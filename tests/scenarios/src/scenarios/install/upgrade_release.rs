@@ -33,7 +33,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
 const RELEASE: &str = "0.2.0";
 const IMAGES: &str = "backup backup-mariadb-11 backup-postgres-17 backup-redis-8 busybox etcd haproxy-3 mariadb-11 minio \
                       postgres-17 redis-8 traefik";
-const S3_UPDATE: &str = "service update files --image muster/minio:2026-02-12-p1";
+const S3_UPDATE: &str = "service update files --image muster/minio:2026-02-12-p2";
 const WITH_DATA: [&str; 5] = ["db", "rows", "keys", "files", "shop"];
 const SERVICES: &str = r#"  db: { kind: postgres }
   rows: { kind: mariadb, mode: single }

@@ -1,0 +1,228 @@
+// This file decides which values the conditions of a policy test. MinIO adds every header and query parameter to them, so a
+// client could supply any value. The proxies refuse such requests for servers without this file (kinds/s3/conditions.cfg).
+
+package cmd
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/google/uuid"
+	"github.com/minio/minio-go/v7/pkg/tags"
+	"github.com/minio/minio/internal/auth"
+	"github.com/minio/mux"
+	"github.com/minio/pkg/v3/policy"
+)
+
+const (
+	copySourceHeader   = "X-Amz-Copy-Source"
+	payloadHashHeader  = "X-Amz-Content-Sha256"
+	storageClassHeader = "X-Amz-Storage-Class"
+	taggingHeader      = "X-Amz-Tagging"
+	existingTagPrefix  = "ExistingObjectTag/"
+)
+
+var (
+	// MinIO's handlers pass values to the conditions in these headers.
+	handlerHeaders = []string{"Prefix", "Delimiter", "X-Amz-Signature-Age"}
+	// These determine the type of authentication, and describe the client.
+	clientHeaders = []string{
+		"Authorization", "Content-Type", payloadHashHeader, "User-Agent", "Referer", "X-Forwarded-For", "X-Real-Ip", "Forwarded",
+	}
+	encryptionHeaders = []string{
+		"X-Amz-Server-Side-Encryption", "X-Amz-Server-Side-Encryption-Customer-Algorithm", "X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id",
+	}
+	uploadHeaders = []string{
+		copySourceHeader, "X-Amz-Metadata-Directive",
+		"X-Amz-Object-Lock-Mode", "X-Amz-Object-Lock-Legal-Hold", "X-Amz-Object-Lock-Retain-Until-Date",
+	}
+	// An upload can also have these in its query, in any case.
+	metadataHeaders = []string{storageClassHeader, taggingHeader}
+)
+
+// Keys of a request's context.
+type (
+	storedTagsKey     struct{}
+	deletedVersionKey struct{}
+)
+
+func init() {
+	globalMiddlewares = append(globalMiddlewares, guardConditions)
+}
+
+func guardConditions(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if header := misplacedHeader(r); header != "" {
+			writeErrorResponse(r.Context(), w, *denied("This request may not have, or repeat, " + header + "."), r.URL)
+			return
+		}
+		if r.Method == http.MethodPut {
+			lookup := sync.OnceValue(func() map[string]string { return readStoredTags(r) })
+			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), storedTagsKey{}, lookup)))
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// misplacedHeader names a header that cannot be ignored: a handler sets it too, or its effect would be ambiguous.
+func misplacedHeader(r *http.Request) string {
+	has := func(name string) bool { return len(r.Header[name]) > 0 }
+	for _, name := range handlerHeaders {
+		if has(name) {
+			return name
+		}
+	}
+	query := r.URL.Query()
+	for _, name := range metadataHeaders {
+		if len(r.Header[name]) > 1 || len(valuesInAnyCase(query, name)) > 1 {
+			return name
+		}
+	}
+	switch {
+	case has(taggingHeader) && !uploadsObject(r):
+		return taggingHeader
+	case has(copySourceHeader) && (r.Method != http.MethodPut || !uploadsObject(r) || query.Has("versionId")):
+		return copySourceHeader
+	}
+	return ""
+}
+
+// getConditionValues gives MinIO's function only those parts of a request that its handler acts on.
+func getConditionValues(r *http.Request, location string, cred auth.Credentials) map[string][]string {
+	query, reduced := r.URL.Query(), *r
+	reduced.Header, reduced.Form = effectiveHeaders(r, query), effectiveQuery(r, query)
+	reduced.URL = &url.URL{RawQuery: reduced.Form.Encode()}
+	values := upstreamGetConditionValues(&reduced, location, cred)
+	values["versionid"] = []string{effectiveVersion(r, query)}
+	if r.Method == http.MethodPut || r.Method == http.MethodPost {
+		// Here the tagging header has the client's new tags. Otherwise, the handler has put the stored ones there.
+		maps.DeleteFunc(values, func(key string, _ []string) bool { return strings.HasPrefix(key, existingTagPrefix) })
+		lookup, found := r.Context().Value(storedTagsKey{}).(func() map[string]string)
+		if found && cred.AccessKey != globalActiveCred.AccessKey {
+			for key, value := range lookup() {
+				values[existingTagPrefix+key] = []string{value}
+			}
+		}
+	}
+	return values
+}
+
+// checkRequestAuthTypeWithVID authorizes one entry of DeleteObjects, whose version is in the request's body.
+func checkRequestAuthTypeWithVID(ctx context.Context, r *http.Request, action policy.Action, bucket, object, version string) APIErrorCode {
+	r = r.WithContext(context.WithValue(r.Context(), deletedVersionKey{}, version))
+	return upstreamCheckRequestAuthTypeWithVID(ctx, r, action, bucket, object, version)
+}
+
+func effectiveHeaders(r *http.Request, query url.Values) http.Header {
+	headers := http.Header{}
+	keepFirst(headers, r.Header, handlerHeaders...)
+	keepFirst(headers, r.Header, clientHeaders...)
+	if mux.Vars(r)["object"] != "" {
+		keepFirst(headers, r.Header, encryptionHeaders...)
+	}
+	if getRequestAuthType(r) == authTypePresigned {
+		keepFirst(headers, query, payloadHashHeader)
+	}
+	if uploadsObject(r) {
+		for _, name := range metadataHeaders {
+			if values := valuesInAnyCase(query, name); len(values) > 0 {
+				headers[name] = values
+			}
+		}
+		keepFirst(headers, r.Header, storageClassHeader)
+		keepFirst(headers, r.Header, uploadHeaders...)
+	}
+	keepFirst(headers, r.Header, taggingHeader)
+	return headers
+}
+
+func effectiveQuery(r *http.Request, query url.Values) url.Values {
+	kept := url.Values{}
+	keepFirst(kept, query, "X-Amz-Credential", "AWSAccessKeyId")
+	if (r.Method == http.MethodGet || r.Method == http.MethodHead) && mux.Vars(r)["object"] == "" {
+		keepFirst(kept, query, "prefix", "delimiter", "max-keys")
+	}
+	return kept
+}
+
+// effectiveVersion is the version that a request acts on, in the spelling of listings.
+func effectiveVersion(r *http.Request, query url.Values) string {
+	version, isDeleted := r.Context().Value(deletedVersionKey{}).(string)
+	if !isDeleted {
+		if source := copySourceOf(r); source != nil {
+			query = source.Query()
+		}
+		version = strings.TrimSpace(query.Get("versionId"))
+	}
+	if id, err := uuid.Parse(version); err == nil {
+		return id.String()
+	}
+	return version
+}
+
+// readStoredTags returns the tags of a copy's source, or those that PutObjectTagging replaces.
+func readStoredTags(r *http.Request) map[string]string {
+	query, store := r.URL.Query(), newObjectLayerFn()
+	var bucket, object string
+	if source := copySourceOf(r); source != nil {
+		bucket, object = path2BucketObject(source.Path)
+		object = trimLeadingSlash(object)
+	} else if query.Has("tagging") {
+		bucket = mux.Vars(r)["bucket"]
+		object, _ = unescapePath(mux.Vars(r)["object"])
+	}
+	if store == nil || object == "" {
+		return nil
+	}
+	// The handler may already hold the object's lock. If the object cannot be read, the handler reports that.
+	info, err := store.GetObjectInfo(r.Context(), bucket, object, ObjectOptions{VersionID: effectiveVersion(r, query), NoLock: true})
+	if err != nil {
+		return nil
+	}
+	stored, err := tags.ParseObjectTags(info.UserTags)
+	if err != nil {
+		return nil
+	}
+	return stored.ToMap()
+}
+
+// uploadsObject reports whether a request creates an object or a part of one. An upload form has no object in its path.
+func uploadsObject(r *http.Request) bool {
+	if mux.Vars(r)["object"] == "" {
+		return false
+	}
+	changesSetting := slices.ContainsFunc([]string{"acl", "legal-hold", "retention", "tagging"}, r.URL.Query().Has)
+	return r.Method == http.MethodPost || r.Method == http.MethodPut && !changesSetting
+}
+
+func copySourceOf(r *http.Request) *url.URL {
+	header := r.Header.Get(copySourceHeader)
+	if source, err := url.Parse(header); err == nil && header != "" {
+		return source
+	}
+	return nil
+}
+
+// keepFirst copies the first value of each name, which is the one that handlers read.
+func keepFirst(to, from map[string][]string, names ...string) {
+	for _, name := range names {
+		if values := from[name]; len(values) > 0 {
+			to[name] = []string{values[0]}
+		}
+	}
+}
+
+func valuesInAnyCase(query url.Values, name string) (found []string) {
+	for key, values := range query {
+		if http.CanonicalHeaderKey(key) == name {
+			found = append(found, values...)
+		}
+	}
+	return found
+}
