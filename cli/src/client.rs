@@ -41,6 +41,7 @@ use self::tunnel::Tunnels;
 use crate::age::utc;
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
+use crate::output::clean;
 use crate::setup::record::Record;
 
 /// How long a call is retried while no coordinator can serve it.
@@ -91,6 +92,8 @@ pub struct Client {
     console: Console,
     /// Whether the warning about an unwritable context file has been printed.
     warned_unwritable: AtomicBool,
+    /// The same for the warning about a stale status.
+    warned_stale: AtomicBool,
 }
 
 impl Client {
@@ -116,6 +119,7 @@ impl Client {
             serial: AtomicU64::new(0),
             console: console.clone(),
             warned_unwritable: AtomicBool::new(false),
+            warned_stale: AtomicBool::new(false),
         })
     }
 
@@ -336,11 +340,24 @@ impl Client {
         Ok(self.context().store(&self.path)?)
     }
 
-    /// The status of the platform.
+    /// The status of the platform. Warns once if the coordinators cannot commit, and its health is therefore unknown.
     ///
     /// # Errors
     /// No coordinator responded, or the response cannot be decoded.
     pub async fn status(&self, retry_for: Duration) -> Result<PlatformView> {
+        let view = self.unchecked_status(retry_for).await?;
+        if let Some(stale) = &view.stale
+            && !self.warned_stale.swap(true, Ordering::Relaxed)
+        {
+            let (age, hint) = (stale.age_ms, clean(&stale.hint(&view.coordinators)));
+            self.console.note(format!(
+                "warning: the coordinators cannot commit, and their state is {age} old: {hint}"
+            ));
+        }
+        Ok(view)
+    }
+
+    async fn unchecked_status(&self, retry_for: Duration) -> Result<PlatformView> {
         let view =
             self.call(retry_for, async |mut client| client.status(StatusRequest::default()).await).await?;
         let view: PlatformView = decode(&view)?;

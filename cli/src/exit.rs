@@ -240,8 +240,8 @@ fn status_hint(status: &Status) -> Option<&'static str> {
         ),
         (Some(ErrorCode::Revoked), _) | (None, Code::Unauthenticated) => Some(NEW_CONTEXT),
         (None, Code::Unavailable | Code::DeadlineExceeded) => Some(
-            "check that a majority of the coordinators is running (`systemctl status muster-coordinator`) and that \
-             this machine can reach one of the addresses in `muster context ls`",
+            "`muster status` shows which coordinators respond; if none does, check that they run (`systemctl status \
+             muster-coordinator`) and that this machine can reach one of the addresses in `muster context ls`",
         ),
         (None, Code::PermissionDenied) => {
             Some("ask an admin of this platform, or use a context with that role")

@@ -9,7 +9,7 @@ use muster_core::problems;
 use muster_core::state::State;
 use muster_core::status::view::{self, Local};
 use muster_model::time::{Millis, Timestamp};
-use muster_model::view::{PlatformView, Staleness};
+use muster_model::view::{PlatformView, StaleCause, Staleness};
 use muster_runtime::certificate::CaFacts;
 use tokio::time::{Instant, sleep};
 
@@ -47,7 +47,7 @@ pub fn platform(parts: &Parts, state: &State, stale: Option<Staleness>) -> Optio
         Local { now: outside.now, coordinators: group::views(&parts.consensus), ..Local::default() };
     if let Some(stale) = &stale {
         local.now = Timestamp(local.now.0.saturating_sub(stale.age_ms.0));
-        for one in &mut local.coordinators {
+        for one in local.coordinators.iter_mut().filter(|_| stale.cause != StaleCause::CannotCommit) {
             (one.leader, one.reachable) = (false, (one.endpoint == stale.coordinator).then_some(true));
         }
     } else {
@@ -56,7 +56,11 @@ pub fn platform(parts: &Parts, state: &State, stale: Option<Staleness>) -> Optio
     }
     let latest = with_latest_stamps(parts, state);
     let view = view::platform(latest.as_ref().unwrap_or(state), &local)?;
-    Some(PlatformView { problems: problems::all(state, &view, &outside), stale, ..view })
+    let mut view = PlatformView { problems: problems::all(state, &view, &outside), stale, ..view };
+    if view.stale.is_some() {
+        view.withdraw_health();
+    }
+    Some(view)
 }
 
 /// The state with the true age of the standby copies, whose passes are not all in the log.

@@ -1,13 +1,13 @@
-//! Reads the status from whichever coordinator responds first, and falls back to the last known one without a quorum.
+//! Reads the status from whichever coordinator responds first, and falls back to the last known one if none is current.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
 use muster_model::time::Millis;
-use muster_model::view::PlatformView;
+use muster_model::view::{PlatformView, StaleCause};
 use muster_proto::control::StatusRequest;
 use muster_runtime::dial::{self, Endpoints};
 use muster_runtime::rpc;
@@ -30,7 +30,7 @@ const STANDBY_AGE: Millis = Millis::seconds(2);
 const LEADER_WAIT: Duration = Duration::from_secs(1);
 
 impl Client {
-    /// The status, or without a quorum the newest one that a coordinator has, with `stale` set.
+    /// The status, or else the newest one that a coordinator has, with `stale` set.
     ///
     /// # Errors
     /// No coordinator responded.
@@ -56,10 +56,19 @@ impl Client {
 
     async fn first_status(&self, retry_for: Duration) -> Result<PlatformView> {
         let mut stale = BTreeMap::new();
+        let usual = async {
+            let view = self.unchecked_status(retry_for).await?;
+            // Each coordinator knows only its own disk, so wait for the others.
+            if view.stale.is_some() {
+                sleep(2 * GATHER).await;
+            }
+            anyhow::Ok(view)
+        };
         let (endpoint, view) = tokio::select! {
             biased;
-            result = Box::pin(self.status(retry_for)) => match result {
+            result = Box::pin(usual) => match result {
                 Err(error) if exit::of(&error) == Exit::Unreachable => newest(&stale).ok_or(error)?,
+                Ok(view) if view.stale.is_some() => return Ok(newest(&stale).map_or(view, |(_, view)| view)),
                 result => return result,
             },
             Some(found) = Box::pin(self.query_all(&mut stale)) => found,
@@ -108,6 +117,9 @@ fn leader_for_standbys(view: &PlatformView) -> Option<&str> {
 
 fn is_quorum_lost(stale: &BTreeMap<String, PlatformView>, queried: usize) -> bool {
     let Some((_, view)) = newest(stale) else { return false };
+    if cannot_commit(&view) {
+        return true;
+    }
     let voters = || view.coordinators.iter().filter(|one| one.voter);
     // A new context knows only one coordinator, and the others may well be running.
     let unknown = voters().count().saturating_sub(queried);
@@ -117,13 +129,22 @@ fn is_quorum_lost(stale: &BTreeMap<String, PlatformView>, queried: usize) -> boo
     marks.all(|mark| mark.waited_ms >= if has_majority { SLOW_ELECTION } else { ELECTION })
 }
 
-/// The newest view, with the coordinators that responded and the hosts that any of them reaches.
+fn cannot_commit(view: &PlatformView) -> bool {
+    view.stale.as_ref().is_some_and(|mark| mark.cause == StaleCause::CannotCommit)
+}
+
+/// The newest view, with the coordinators that responded, their full disks, and the hosts that any of them reaches.
 fn newest(stale: &BTreeMap<String, PlatformView>) -> Option<(String, PlatformView)> {
-    let (endpoint, view) = stale.iter().max_by_key(|(_, view)| view.index)?;
+    let (endpoint, view) = stale.iter().max_by_key(|(_, view)| (view.index, cannot_commit(view)))?;
     let (mut view, marks) = (view.clone(), || stale.values().filter_map(|view| view.stale.as_ref()));
     for one in &mut view.coordinators {
-        one.reachable = Some(marks().any(|mark| mark.coordinator == one.endpoint));
+        one.reachable =
+            Some(one.reachable == Some(true) || marks().any(|mark| mark.coordinator == one.endpoint));
     }
+    let full: BTreeSet<&String> = marks().flat_map(|mark| &mark.full_disks).collect();
+    view.stale.as_mut()?.full_disks = full.into_iter().cloned().collect();
+    // Coordinators before 0.5 do not.
+    view.withdraw_health();
     let hosts = view.hosts.iter().map(|host| host.name.clone());
     view.stale.as_mut()?.reachable_hosts =
         hosts.filter(|host| marks().any(|mark| mark.reachable_hosts.contains(host))).collect();

@@ -4,19 +4,23 @@ use std::time::Duration;
 
 use anyhow::Result;
 use muster_model::ids::Name;
-use muster_model::view::{MemberView, NO_QUORUM_HINT, PlatformView, ServiceView};
+use muster_model::time::Millis;
+use muster_model::view::{MemberView, PlatformView, ServiceView};
 use muster_runtime::error_code;
 use serde::Serialize;
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use crate::app::App;
-use crate::client::{CALL_RETRY, Client, WATCH_RETRY};
+use crate::client::{CALL_RETRY, WATCH_RETRY};
 use crate::exit::{Exit, Failure};
-use crate::output::Paint;
+use crate::output::{Paint, Tone, clean};
 use crate::pages;
 
 const REDRAW: Duration = Duration::from_secs(1);
+/// A page that stays on the screen for longer is marked as old.
+const FRESH: Duration = Duration::from_secs(5);
 /// ANSI sequences: move the cursor home, erase to the end of the line, erase to the end of the screen.
 const HOME: &str = "\x1b[H";
 const END_OF_LINE: &str = "\x1b[K\n";
@@ -37,17 +41,43 @@ pub async fn run(app: &App, service: Option<&Name>, watch: bool) -> Result<Exit>
     if app.console.out_is_terminal {
         app.console.raw(b"\x1b[2J")?;
     }
+    let mut shown = None;
     loop {
-        redraw(app, &client, service).await?;
-        tokio::time::sleep(REDRAW).await;
+        let view = tokio::select! {
+            view = client.status_or_last_known(WATCH_RETRY) => view?,
+            Err(error) = mark_as_old(app, shown.take(), service) => return Err(error),
+        };
+        if app.console.is_json() {
+            let (is_stale, view) = (view.stale.is_some(), narrowed(view, service)?);
+            if is_stale { app.console.json_line(&last_known(&view)) } else { app.console.json_line(&view) }?;
+        } else {
+            redraw(app, &page(app, &view, service)?)?;
+            shown = app.console.out_is_terminal.then(|| (view, Instant::now()));
+        }
+        sleep(REDRAW).await;
     }
 }
 
-async fn redraw(app: &App, client: &Client, service: Option<&Name>) -> Result<()> {
-    if app.console.is_json() {
-        return app.console.json_line(&narrowed(client.status(WATCH_RETRY).await?, service)?);
+/// Redraws the status that is on the screen, with its age, once the next one is late.
+async fn mark_as_old(
+    app: &App,
+    shown: Option<(PlatformView, Instant)>,
+    service: Option<&Name>,
+) -> Result<()> {
+    let Some((mut view, since)) = shown else { return Ok(()) };
+    sleep(FRESH.saturating_sub(since.elapsed())).await;
+    view.withdraw_health();
+    let earlier = view.stale.take().map(|stale| stale.age_ms).unwrap_or_default();
+    let page = page(app, &view, service)?;
+    loop {
+        let age = Millis(earlier.0 + Millis::from(since.elapsed()).0);
+        let title = format!("WAITING FOR THE COORDINATORS: last known state, {age} old");
+        redraw(app, &format!("{}\n\n{page}", app.console.paint.tone(Tone::Bad, &title)))?;
+        sleep(REDRAW).await;
     }
-    let page = page(app, &client.status_or_last_known(WATCH_RETRY).await?, service)?;
+}
+
+fn redraw(app: &App, page: &str) -> Result<()> {
     if app.console.out_is_terminal {
         app.console.raw(format!("{HOME}{}{END_OF_SCREEN}", page.replace('\n', END_OF_LINE)).as_bytes())
     } else {
@@ -65,17 +95,23 @@ fn page(app: &App, view: &PlatformView, service: Option<&Name>) -> Result<String
     Ok(pages::stale_heading(view, app.console.paint) + &page)
 }
 
-/// How a command ends after it has printed this view.
+/// Fails if the view is only the last known state.
 pub fn require_current(view: &PlatformView) -> Result<Exit> {
     let Some(stale) = &view.stale else { return Ok(Exit::Ok) };
-    let message = format!("no quorum: the output is the last known state, from {} ago", stale.age_ms);
+    let (title, hint) = (stale.title(&view.coordinators), clean(&stale.hint(&view.coordinators)));
+    let message = format!("{title}: the last known state is from {} ago", stale.age_ms);
     let code = error_code::name(&Status::unavailable(""));
-    Err(Failure::new(Exit::Unreachable, message).code(code).hint(NO_QUORUM_HINT).into())
+    Err(Failure::new(Exit::Unreachable, message).code(code).hint(hint).into())
 }
 
 /// Stale data gets a key of its own, so that a script that ignores the exit code cannot take it as current.
+fn last_known(value: &impl Serialize) -> serde_json::Value {
+    json!({ "last_known": value })
+}
+
+/// Prints a value, under the key `last_known` if it is stale.
 pub fn print_json(app: &App, value: &impl Serialize, is_stale: bool) -> Result<()> {
-    if is_stale { app.console.json(&json!({ "last_known": value })) } else { app.console.json(value) }
+    if is_stale { app.console.json(&last_known(value)) } else { app.console.json(value) }
 }
 
 /// Restricts the view to one service and its child services.

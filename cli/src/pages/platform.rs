@@ -18,7 +18,7 @@ pub fn platform(view: &PlatformView, paint: Paint) -> String {
         view.index
     );
     text.push_str(&coordinators(&view.coordinators, paint));
-    text.push_str(&host_line(&view.hosts, paint));
+    text.push_str(&host_line(&view.hosts, is_last_known(view), paint));
     text.push('\n');
     if view.services.is_empty() {
         text.push_str("No services yet: `muster init --profile ha` prints a spec to start from.\n");
@@ -66,7 +66,8 @@ pub fn stale_heading(view: &PlatformView, paint: Paint) -> String {
         if names.is_empty() { "none".to_owned() } else { names.join(", ") }
     };
     let title = format!(
-        "NO QUORUM: last known state of coordinator {}, {} old",
+        "{}: last known state of coordinator {}, {} old",
+        stale.title(&view.coordinators).to_uppercase(),
         clean(&stale.coordinator),
         stale.age_ms
     );
@@ -91,14 +92,19 @@ fn coordinators(all: &[CoordinatorView], paint: Paint) -> String {
     format!("coordinators  {}\n", list.join(", "))
 }
 
+fn is_last_known(view: &PlatformView) -> bool {
+    view.stale.is_some() || view.services.iter().any(ServiceView::is_last_known)
+}
+
 /// A summary of the hosts, and a line for each host that needs attention.
-fn host_line(all: &[HostView], paint: Paint) -> String {
+fn host_line(all: &[HostView], is_last_known: bool, paint: Paint) -> String {
     if all.is_empty() {
         return "hosts         none yet: add one with `muster host add USER@HOST` or `muster token host`\n"
             .to_owned();
     }
     let ready = all.iter().filter(|host| host.liveness == Liveness::Ready).count();
     let tone = if ready == all.len() { Tone::Plain } else { Tone::Bad };
+    let ready = if is_last_known { "?".to_owned() } else { ready.to_string() };
     let encrypted = match all.iter().filter(|host| host.facts.encryption == Encryption::Encrypted).count() {
         0 => String::new(),
         count => format!(", {count} encrypted"),
@@ -109,7 +115,7 @@ fn host_line(all: &[HostView], paint: Paint) -> String {
     );
     for host in all {
         let mut words = Vec::new();
-        if host.liveness != Liveness::Ready {
+        if host.liveness == Liveness::Down || host.liveness == Liveness::Suspect && !is_last_known {
             words.push(format!("{} since {}", liveness(host.liveness), utc(host.since)));
         }
         if host.scheduling != Scheduling::Open {

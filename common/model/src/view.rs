@@ -179,7 +179,7 @@ pub struct PlatformView {
     /// The entry point of each gateway.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub entry_points: Vec<EntryView>,
-    /// Present if this is the last known state of a coordinator without a quorum.
+    /// Present if this is only the last known state: the coordinators have no quorum, or cannot commit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale: Option<Staleness>,
 }

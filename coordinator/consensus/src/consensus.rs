@@ -21,6 +21,7 @@ use crate::machine::{Machine, Signals};
 use crate::net::{CallError, Dialer, Lane, Network, Peers, RaftService};
 use crate::node::{Applied, Core, PAYLOAD_LIMIT, ProposeRefusal, Raft, ReadRefusal};
 use crate::snapshot::Snapshots;
+use crate::stall::{Backlog, Stall};
 use crate::state_machine::StateMachine;
 use crate::succession::{self, LastContact};
 use crate::types::{Node, NodeId};
@@ -94,6 +95,8 @@ impl Consensus {
             check_snapshot,
             heard: LastContact::now(),
             leader_silences: watch::Sender::default(),
+            backlog: Backlog::default(),
+            leader_stall: watch::Sender::default(),
         });
         let first_session = u64::from_be_bytes(random()?);
         let service = RaftService::new(Arc::downgrade(&core), first_session);
@@ -216,7 +219,11 @@ impl Consensus {
         let wait = deadline.saturating_duration_since(Instant::now());
         let leader = match self.core.read_index_here(wait).await {
             Err(ReadRefusal::NotLeader(Some(leader))) if leader != self.core.id => leader,
-            other => return other,
+            Ok(index) => {
+                self.core.leader_stall.send_replace(self.core.stall());
+                return Ok(index);
+            }
+            refused => return refused,
         };
         let node = self.node(leader).ok_or(ReadRefusal::NotLeader(None))?;
         // A dead leader must not consume the entire timeout; leave time to retry with its successor.
@@ -234,6 +241,8 @@ impl Consensus {
             Some(read_index_reply::Outcome::Index(index)) => {
                 let silences = reply.silent_ms.into_iter().map(|(id, ms)| (id, Duration::from_millis(ms)));
                 self.core.leader_silences.send_replace(silences.collect());
+                let stall = Stall::of(reply.disk_full, Duration::from_millis(reply.backlog_ms));
+                self.core.leader_stall.send_replace(stall);
                 Ok(index)
             }
             Some(read_index_reply::Outcome::NoQuorum(_)) => Err(ReadRefusal::NoQuorum),
@@ -260,6 +269,16 @@ impl Consensus {
             _ if Instant::now() < deadline => Ok(()),
             _ => Err(late),
         }
+    }
+
+    /// Why the leader committed nothing when it last confirmed a read of this node.
+    pub fn leader_stall(&self) -> Option<Stall> {
+        *self.core.leader_stall.borrow()
+    }
+
+    /// Whether this node rejects entries for lack of disk space.
+    pub fn is_log_full(&self) -> bool {
+        self.core.log.is_full()
     }
 
     /// The leader as far as this node knows.

@@ -17,6 +17,7 @@ use crate::history::WireLogId;
 use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::snapshot::Snapshots;
+use crate::stall::{Backlog, Stall};
 use crate::state_machine::Check;
 use crate::succession::LastContact;
 use crate::types::{LogId, NodeId, Payload, Proposal, Types};
@@ -66,9 +67,24 @@ pub(crate) struct Core {
     pub heard: LastContact,
     /// The leader's [`Self::silences`] at the last read that this node forwarded.
     pub leader_silences: watch::Sender<BTreeMap<NodeId, Duration>>,
+    pub backlog: Backlog,
+    /// The leader's stall at the last read that it confirmed for this node.
+    pub leader_stall: watch::Sender<Option<Stall>>,
 }
 
 impl Core {
+    /// How long this node's log has had entries without applying one.
+    pub fn backlog_age(&self) -> Duration {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        self.backlog.waited(metrics.current_term, *self.applied.borrow(), metrics.last_log_index.unwrap_or(0))
+    }
+
+    /// Why this node, as the leader, commits nothing.
+    pub fn stall(&self) -> Option<Stall> {
+        Stall::of(self.log.is_full(), self.backlog_age())
+    }
+
     /// The time since each member last responded to this node, if it is the leader.
     pub fn silences(&self) -> BTreeMap<NodeId, Duration> {
         let metrics = self.raft.metrics();
@@ -107,6 +123,8 @@ impl Core {
         if !self.log.admits(payload.len() as u64 + 64) {
             return Err(ProposeRefusal::DiskFull);
         }
+        // The wait of this entry starts now, unless earlier ones are still waiting.
+        self.backlog_age();
         let proposal = Proposal { at_ms: (self.clock)(), payload: Payload(payload) };
         let Ok(written) = timeout(wait, self.raft.client_write(proposal)).await else {
             return Err(ProposeRefusal::Unknown);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use muster_core::report::notifications::receivers;
 use muster_model::spec::{ReceiverKind, ReceiverSpec};
 use muster_model::time::{Millis, Timestamp};
-use muster_model::view::{NO_QUORUM_HINT, Notification, ProblemType, ProblemView, Staleness};
+use muster_model::view::{Notification, ProblemType, ProblemView, StaleCause, Staleness};
 use muster_runtime::tasks::OnError;
 use tokio::time::sleep;
 
@@ -61,12 +61,17 @@ async fn regained(parts: &Parts) {
 }
 
 fn problem(stale: &Staleness, now: Timestamp) -> ProblemView {
-    let summary = format!("coordinator {} has no quorum", stale.coordinator);
-    let effect = "unless the others have one, Muster repairs nothing and accepts no changes; running members are not stopped";
+    let what = match stale.cause {
+        StaleCause::NoQuorum => "has no quorum",
+        StaleCause::CannotCommit => "cannot commit changes",
+        StaleCause::Behind => "is behind the leader",
+    };
+    let summary = format!("coordinator {} {what}", stale.coordinator);
+    let effect = "unless the others can commit, Muster repairs nothing and accepts no changes; running members are not stopped";
     ProblemView {
         urgent: true,
         since: Some(Timestamp(now.0.saturating_sub(stale.waited_ms.0))),
-        details: vec![effect.to_owned(), NO_QUORUM_HINT.to_owned()],
+        details: vec![effect.to_owned(), stale.hint(&[])],
         ..ProblemView::new(
             ProblemType::QuorumLost,
             "quorum",

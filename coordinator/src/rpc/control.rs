@@ -107,13 +107,21 @@ impl Controls {
         state.at.max(self.parts.time.now())
     }
 
-    /// Like [`Self::read`], for a request that may accept the last known state.
+    /// Like [`Self::read`], for a request that may accept the last known state. Any request gets that of a leader that
+    /// cannot commit, because commands such as `muster logs` are needed then.
     async fn read_or_stale(&self, allow_stale: bool) -> Result<(Arc<State>, Option<Staleness>), Status> {
         Ok(if allow_stale {
             quorum::read(&self.parts, READ_OR_STALE).await
         } else {
-            (self.read().await?, None)
+            self.read().await?;
+            quorum::after_read(&self.parts, None, Duration::ZERO)
         })
+    }
+
+    /// Like [`Self::read`], for a response that judges health and cannot be marked as stale.
+    async fn read_current(&self) -> Result<Arc<State>, Status> {
+        let (state, stale) = self.read_or_stale(false).await?;
+        stale.map_or(Ok(state), |stale| Err(errors::stale(&stale, &group::views(&self.parts.consensus))))
     }
 
     /// Validates a spec file and applies it with the pins in `pins`, which is JSON.
@@ -554,7 +562,7 @@ impl Control for Controls {
 
     async fn explain(&self, request: Request<pb::ExplainRequest>) -> Result<Response<pb::View>, Status> {
         let (client, about) = (Client::of(&request), request.into_inner().about);
-        let state = self.read().await?;
+        let state = self.read_current().await?;
         let now = self.now(&state);
         if let Ok(slot) = about.parse::<Slot>() {
             let found = explain::slot(&state, &slot, now);
@@ -569,7 +577,7 @@ impl Control for Controls {
 
     async fn what_if(&self, request: Request<pb::WhatIfRequest>) -> Result<Response<pb::View>, Status> {
         let request = request.into_inner();
-        let state = self.read().await?;
+        let state = self.read_current().await?;
         // Only the leader knows which coordinators are already unreachable.
         self.must_lead()?;
         let coordinators = group::views(&self.parts.consensus);

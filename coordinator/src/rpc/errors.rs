@@ -3,6 +3,7 @@
 use muster_consensus::{ProposeError, ReadError};
 use muster_core::state::command::Rejected;
 use muster_model::reason::Reason;
+use muster_model::view::{CoordinatorView, Staleness};
 use muster_runtime::error_code::{self, ErrorCode};
 use tonic::{Code, Status};
 
@@ -67,6 +68,13 @@ fn code(rejected: &Rejected) -> Code {
         Rejected::Held { .. } | Rejected::Unfit { .. } => Code::FailedPrecondition,
         Rejected::Token { .. } => Code::PermissionDenied,
     }
+}
+
+/// The status for a request that needs a current state, while the leader cannot commit.
+#[must_use]
+pub fn stale(stale: &Staleness, coordinators: &[CoordinatorView]) -> Status {
+    let (age, hint) = (stale.age_ms, stale.hint(coordinators));
+    Status::unavailable(format!("the coordinators cannot commit, and their state is {age} old: {hint}"))
 }
 
 /// The status for a failed linearizable read.

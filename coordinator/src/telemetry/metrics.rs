@@ -85,6 +85,10 @@ async fn with_platform(parts: &Parts, mut page: Page) -> String {
     let state = crate::status::after_reports(parts).await;
     let permit = COMPUTING.acquire().await;
     add_group(&mut page, &parts.consensus.status());
+    // A leader that cannot commit records no reports, so its state may be of any age.
+    if parts.consensus.leader_stall().is_some() {
+        return page.encode();
+    }
     let (outside, term) = (crate::status::outside(parts, &state), crate::status::term(parts));
     let encoded = simulated::blocking(move || {
         let _permit = permit;

@@ -17,6 +17,7 @@ pub async fn run(app: &App, args: &DoctorArgs) -> Result<Exit> {
         return Box::pin(bundle::write(app, file)).await;
     }
     let client = app.client()?;
+    super::status::require_current(&client.status_or_last_known(CALL_RETRY).await?)?;
     super::upgrade::require_done(&client).await?;
     let reply = client.call(CALL_RETRY, async |mut control| control.doctor(DoctorRequest {}).await).await?;
     let mut found: Vec<FindingView> = decode(&reply)?;

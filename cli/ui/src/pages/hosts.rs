@@ -18,6 +18,7 @@ pub fn state(page: &Page<'_>, host: &HostView) -> (&'static str, &'static str) {
     match (&page.view.stale, host.liveness) {
         (Some(stale), _) if stale.reachable_hosts.contains(&host.name) => ("good", "in contact"),
         (Some(_), _) => ("bad", "no contact"),
+        _ if !page.is_current => ("idle", "unknown"),
         _ if is_impaired => ("bad", "impaired"),
         (_, Liveness::Down) if !host.rests => ("bad", labels::liveness(host.liveness)),
         _ if host.scheduling != Scheduling::Open => ("idle", labels::scheduling(host.scheduling)),

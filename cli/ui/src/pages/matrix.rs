@@ -66,6 +66,7 @@ pub fn member_state<'a>(service: &ServiceView, member: &'a MemberView) -> (&'sta
         _ if member.ready => ("good", "ready"),
         _ if service.stopped || service.job.is_some() => ("idle", word),
         "resting" | "retiring" => ("idle", word),
+        "unknown" if service.is_last_known() => ("idle", word),
         "unknown" => ("bad", "unreachable"),
         _ if member.failure.is_some() => ("bad", "failing"),
         "running" => ("warn", "not ready"),
@@ -82,7 +83,7 @@ fn member(service: &ServiceView, member: &MemberView, selected: Option<&str>) ->
         span.member.(tone).primary[is_primary].selected[selected == Some(member.host.as_str())]
             title={ (member.slot) " on " (member.host) ": " (state) " " (member.detail) } {
             b { @if selected.is_some() { (member.host) } @else { "#" (member.slot.index) } }
-            @if !member.ready { " " (state) } @else if let Some(role) = role { " " (role.replace('_', " ")) } @else if selected.is_none() { " ready" }
+            @if is_primary && service.is_last_known() { " was primary" } @else if !member.ready { " " (state) } @else if let Some(role) = role { " " (role.replace('_', " ")) } @else if selected.is_none() { " ready" }
         }
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use muster_model::time::{Millis, Timestamp};
-use muster_model::view::{NO_QUORUM_HINT, OperationState, PlatformView};
+use muster_model::view::{OperationState, PlatformView};
 use serde::Deserialize;
 
 pub use self::dialog::dialog;
@@ -107,11 +107,17 @@ pub async fn render(feeds: &Feeds, session: &Session, location: &Location) -> Ma
         .at
         .after(status.age().into())
         .after(view.stale.as_ref().map(|stale| stale.age_ms).unwrap_or_default());
+    let is_current = is_current(&status);
+    let last_known = (!is_current).then(|| {
+        let mut view = view.clone();
+        view.withdraw_health();
+        view
+    });
     let page = Page {
         feeds,
         session,
-        view,
-        is_current: is_current(&status),
+        view: last_known.as_ref().unwrap_or(view),
+        is_current,
         now,
         filter: location.filter.trim().to_lowercase(),
     };
@@ -155,15 +161,17 @@ fn navigation(session: &Session, section: &str, status: &Latest<PlatformView>) -
 
 fn stale_banner(page: &Page<'_>, error: Option<&str>) -> Markup {
     let stale = page.view.stale.as_ref().filter(|_| error.is_none());
+    let coordinators = &page.view.coordinators;
+    let (initial, rest) = stale.map_or("no current status", |stale| stale.title(coordinators)).split_at(1);
     html! {
         aside #stale .banner {
             h2 {
-                span role="alert" { @if stale.is_some() { "No quorum. " } @else { "No current status. " } }
+                span role="alert" { (initial.to_uppercase()) (rest) ". " }
                 "This is the last known state, " span #age { (duration(page.now.since(page.view.at))) } " old."
             }
             @if let Some(stale) = stale {
                 p { "It is from coordinator " (stale.coordinator) ". Hosts in contact now: " b { (list(&stale.reachable_hosts)) } "." }
-                p { b { "Next: " } (prose(NO_QUORUM_HINT)) }
+                p { b { "Next: " } (prose(&stale.hint(coordinators))) }
             } @else {
                 p.lines { (prose(error.unwrap_or("Waiting for a coordinator."))) }
             }

@@ -62,6 +62,15 @@ fn figures(page: &Page<'_>) -> Markup {
     let view = page.view;
     let share =
         |part: usize, all: usize| html! { span.short[part < all] { (part) } span.of { " of " (all) } };
+    // A stale status still tells which hosts and coordinators are in contact now.
+    let has_contacts = page.is_current || view.stale.is_some();
+    let known_share = |part, all| {
+        if has_contacts {
+            share(part, all)
+        } else {
+            html! { "unknown" }
+        }
+    };
     let services =
         || view.services.iter().filter(|one| one.owner.is_none() && !one.stopped && one.job.is_none());
     let up_to = |worst| services().filter(|one| one.health.word <= worst).count();
@@ -73,10 +82,10 @@ fn figures(page: &Page<'_>) -> Markup {
             @if page.is_current {
                 (figure("Services available", share(up_to(HealthWord::Critical), services().count()), format!("{} healthy", up_to(HealthWord::Healthy))))
             } @else {
-                (figure("Services available", "unknown", format!("last known: {} of {}", up_to(HealthWord::Critical), services().count())))
+                (figure("Services available", "unknown", "the state is not current"))
             }
-            (figure("Hosts up", share(hosts, view.hosts.len()), format!("{} members", view.hosts.iter().map(|host| host.members).sum::<u32>())))
-            (figure("Coordinators", share(coordinators, view.coordinators.len()), html! {
+            (figure("Hosts up", known_share(hosts, view.hosts.len()), format!("{} members", view.hosts.iter().map(|host| host.members).sum::<u32>())))
+            (figure("Coordinators", known_share(coordinators, view.coordinators.len()), html! {
                 @if let Some(leader) = leader { "leader: " (hosts::of_coordinator(page, leader).unwrap_or(&leader.endpoint)) } @else { "no leader" }
             }))
             @for entry in &view.entry_points {

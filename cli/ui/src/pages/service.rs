@@ -113,7 +113,7 @@ async fn logs(page: &Page<'_>, service: &ServiceView) -> Markup {
     html! {
         @if !page.is_current {
             p.error { "Logs need a quorum. Read them on the hosts:" }
-            pre.command { @for it in &members {
+            pre.command { @for it in members.iter().filter(|it| it.failure.is_some() || !["waiting", "starting"].contains(&it.state.as_str())) {
                 @let address = page.view.hosts.iter().find(|host| host.name == it.host).map(|host| &host.address);
                 "ssh " (or_dash(address)) " docker logs --tail 100 muster-" (it.slot.service) "-" (it.slot.index) "-m" (it.member) "\n"
             } }

@@ -14,6 +14,9 @@ pub const STOPPED: &str = "stopped";
 /// The health of a service for people, and the level whose colour it has.
 #[must_use]
 pub fn health_label(service: &ServiceView) -> (String, Option<HealthWord>) {
+    if service.is_last_known() {
+        return (HealthWord::Unknown.to_string(), Some(HealthWord::Unknown));
+    }
     if let Some(job) = &service.job {
         return match &job.last {
             _ if job.running => ("running".to_owned(), None),
@@ -36,6 +39,9 @@ pub fn ready_members(service: &ServiceView) -> String {
         return "-".to_owned();
     }
     let wanted = || service.members.iter().filter(|member| member.state != "retiring");
+    if service.is_last_known() {
+        return format!("?/{}", wanted().count());
+    }
     format!("{}/{}", wanted().filter(|member| member.ready).count(), wanted().count())
 }
 

@@ -95,6 +95,11 @@ impl LogStore {
         self.shared.gauge.free_bytes.load(Ordering::Relaxed) >= wanted
     }
 
+    /// Whether entries of an ordinary size are rejected.
+    pub fn is_full(&self) -> bool {
+        !self.admits(self.shared.reserve / 8)
+    }
+
     /// Whether the disk has no space for the log's next segment.
     pub fn short_of_space(&self) -> bool {
         self.shared.gauge.short.load(Ordering::Relaxed)

@@ -257,7 +257,9 @@ impl RaftRpc for RaftService {
         let silences = core.silences().into_iter().chain([(core.id, Duration::ZERO)]);
         let silent_ms =
             silences.map(|(id, time)| (id, time.as_millis().try_into().unwrap_or(u64::MAX))).collect();
-        Ok(Response::new(ReadIndexReply { outcome: Some(outcome), silent_ms }))
+        let backlog_ms = core.backlog_age().as_millis().try_into().unwrap_or(u64::MAX);
+        let disk_full = core.log.is_full();
+        Ok(Response::new(ReadIndexReply { outcome: Some(outcome), silent_ms, disk_full, backlog_ms }))
     }
 }
 

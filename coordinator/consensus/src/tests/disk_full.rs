@@ -150,3 +150,35 @@ async fn a_follower_without_space_waits_and_catches_up() {
     disk.set_full(false);
     assert_eq!(cluster.same_lines().await.len(), 20);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_tells_every_node_that_the_leader_cannot_commit() {
+    let mut cluster = Cluster::of(1).await;
+    let (leader, disk) = (cluster.nodes[&1].consensus.clone(), SimDisk::default());
+    let listener = listen().await;
+    let node = node_at(2, listener.local_addr().unwrap());
+    let second = start_on(node.clone(), Arc::new(disk.clone()), listener).await;
+    leader.add_learner(node, WAIT).await.unwrap();
+    leader.promote([2], WAIT).await.unwrap();
+    let follower = second.consensus.clone();
+    cluster.nodes.insert(2, second);
+    let stalls = async || {
+        leader.linearizable(WAIT).await.unwrap();
+        follower.linearizable(WAIT).await.unwrap();
+        [leader.leader_stall(), follower.leader_stall()]
+    };
+    disk.set_full(true);
+    let mut accepted = 0;
+    while leader.propose(vec![b'x'; 400 << 10], Duration::from_secs(3)).await.is_ok() {
+        accepted += 1;
+        assert!(accepted < 40, "8 MiB of log cannot hold this");
+    }
+    assert_eq!(stalls().await, [None, None], "a slow disk can take as long");
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    for stall in stalls().await {
+        assert!(stall.is_some_and(|it| !it.disk_full && it.waited.as_secs() >= 9), "{stall:?}");
+    }
+    disk.set_full(false);
+    leader.propose("again", WAIT).await.unwrap();
+    assert_eq!(stalls().await, [None, None]);
+}

@@ -16,7 +16,7 @@ fn not_ready() -> Status {
 
 impl Controls {
     pub(super) async fn findings(&self) -> Result<Vec<FindingView>, Status> {
-        self.read().await?;
+        self.read_current().await?;
         let (state, _turn) = (status::after_reports(&self.parts).await, self.planning.lock().await);
         let view = status::platform(&self.parts, &state, None).ok_or_else(not_ready)?;
         Ok(simulated::in_place(|| readiness::findings(&state, &view)))

@@ -54,7 +54,7 @@ fn packages() -> [(&'static str, Vec<Vec<Example>>); 13] {
         ("layers", vec![layers::first(), layers::second()]),
         ("monitoring", vec![monitoring::first()]),
         ("outages", vec![outages::first()]),
-        ("raft", vec![raft::first(), raft::second()]),
+        ("raft", vec![raft::first(), raft::second(), raft::third()]),
         ("updates", vec![updates::first()]),
         ("activity", vec![activity::first()]),
         ("commands", vec![commands::first()]),

@@ -42,7 +42,12 @@ fn proposed() -> [propose_reply::Outcome; 6] {
 
 /// With the leader's contact to the members.
 pub fn second() -> Vec<Example> {
-    vec![Example::of(ReadIndexReply { outcome: None, silent_ms: [(3, 2_500)].into() })]
+    vec![Example::of(ReadIndexReply { silent_ms: [(3, 2_500)].into(), ..Default::default() })]
+}
+
+/// With what keeps the leader from committing.
+pub fn third() -> Vec<Example> {
+    vec![Example::of(ReadIndexReply { disk_full: true, backlog_ms: 9_000, ..Default::default() })]
 }
 
 fn read() -> [read_index_reply::Outcome; 3] {
