@@ -263,6 +263,7 @@ impl World {
                 had_data: false,
                 lost: false,
                 kept: false,
+                create_error: String::new(),
                 shut_out: None,
                 fenced: false,
                 awaited_until: None,

@@ -99,7 +99,12 @@ impl Services {
         for member in group.iter().flat_map(|one| &one.members) {
             let first = *self.restarts.entry(member.member).or_insert(member.restarts);
             if !member.ready && member.restarts >= first.saturating_add(RESTARTS) {
-                let text = format!("keeps restarting on {}; see `muster logs {}`", member.host, member.slot);
+                // Attempts to create or start a container count as restarts too, and leave no log.
+                let text = match member.failure.is_some() || member.running_since.is_some() {
+                    true => format!("keeps restarting on {}; see `muster logs {}`", member.host, member.slot),
+                    false if member.detail.is_empty() => continue,
+                    false => format!("does not start on {}: {}", member.host, member.detail),
+                };
                 self.progress.say_once(at, &member.slot.to_string(), &text);
             }
         }
@@ -280,6 +285,7 @@ mod tests {
     fn a_member_that_keeps_restarting_and_a_paused_operation_are_reported_at_once() {
         let ((mut view, wanted), (console, _, err)) = (new_database(), Console::buffered(Format::Table, ""));
         view.services[0].members[1].restarts = 7;
+        view.services[0].members[1].running_since = Some(view.at);
         let mut display = Services::new(&console);
         display.show(&view, &wanted);
         assert_eq!(printed(&err).len(), 1, "earlier restarts do not count");
@@ -292,6 +298,10 @@ mod tests {
             "pg-main/2  keeps restarting on h2; see `muster logs pg-main/2`",
         ];
         assert_eq!(printed(&err), expected);
+        let member = &mut view.services[0].members[1];
+        (member.running_since, member.detail) = (None, "Docker error: only 1 CPU".to_owned());
+        display.show(&view, &wanted);
+        assert_eq!(printed(&err), ["pg-main/2  does not start on h2: Docker error: only 1 CPU"]);
     }
 
     #[test]

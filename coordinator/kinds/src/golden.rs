@@ -333,6 +333,7 @@ pub fn member(slot: u32, role: &str, ready: bool) -> MemberFacts {
         had_data: false,
         lost: false,
         kept: false,
+        create_error: String::new(),
         shut_out: None,
         fenced: false,
         awaited_until: None,

@@ -3,6 +3,7 @@
 //! The socket is in the data directory (mode 0700), so it needs no further authentication.
 
 use std::convert::Infallible;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
@@ -172,11 +173,15 @@ pub async fn request_revoke(data_dir: &DataDir, serial: &str, why: &str) -> Resu
 
 async fn send_request(data_dir: &DataDir, request: &AdminRequest) -> Result<AdminResponse> {
     let path = data_dir.path(SOCKET);
-    let mut stream = UnixStream::connect(&path).await.with_context(|| {
-        format!(
-            "no coordinator is listening on {}: start it with `systemctl start muster-coordinator`",
-            path.display()
-        )
+    let mut stream = UnixStream::connect(&path).await.map_err(|error| {
+        let path = path.display();
+        let context = match error.kind() {
+            ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
+                format!("no coordinator is listening on {path}: start it with `systemctl start muster-coordinator`")
+            }
+            _ => format!("cannot connect to {path}"),
+        };
+        anyhow::Error::new(error).context(context)
     })?;
     let mut text = serde_json::to_vec(request)?;
     text.push(b'\n');

@@ -25,7 +25,8 @@ pub async fn run(app: &App, job: &Name, detach: bool) -> Result<Exit> {
     }
     let mut view = fetch(&client, job).await?;
     let run = view.runs;
-    app.console.note(format!("started run {run} of {job}; `muster logs {job}/1` shows its output"));
+    app.console
+        .note(format!("started run {run} of {job}; once it runs, `muster logs {job}/1` shows its output"));
     while !detach && view.last.as_ref().is_none_or(|last| last.run < run) {
         tokio::time::sleep(POLL).await;
         view = fetch(&client, job).await?;
@@ -37,7 +38,11 @@ pub async fn run(app: &App, job: &Name, detach: bool) -> Result<Exit> {
     match result {
         Some(result) if !result.succeeded => {
             let failure = Failure::new(Exit::Paused, format!("job {job} {}", clean(&result.text)));
-            Err(failure.code(&result.code).hint(format!("read its log with `muster logs {job}/1`")).into())
+            let hint = match result.exit_code.is_some() || result.code == "job-timed-out" {
+                true => format!("read its log with `muster logs {job}/1`"),
+                false => format!("it left no log; see `muster explain {job}`"),
+            };
+            Err(failure.code(&result.code).hint(hint).into())
         }
         Some(_) if !app.console.is_json() => {
             app.console.say(format!("job {job} succeeded")).map(|()| Exit::Ok)

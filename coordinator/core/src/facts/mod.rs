@@ -138,10 +138,18 @@ fn member_facts(state: &State, id: MemberId, member: &Member, now: Timestamp) ->
                 .is_some_and(|it| it.primaries.includes(member.slot.index))
         }),
         kept: host_up && member.is_kept(),
+        create_error: create_error(member).filter(|_| host_up).cloned().unwrap_or_default(),
         shut_out: member
             .shut_out
             .map(|since| ShutOut { since, by_all: unconfirmed_host(state, id, member).is_none() }),
     }
+}
+
+/// Why the agent cannot create the member's planned container, whether or not an older one exists.
+fn create_error(member: &Member) -> Option<&String> {
+    let is_due = member.started && member.seen().is_none() && member.is_observed_under_current_plan();
+    let last = member.observed.as_ref().filter(|last| is_due && !last.stopped)?;
+    Some(if last.running { &last.successor } else { &last.detail })
 }
 
 /// The member's configuration variant. While its agent refuses to stop it, the container differs from the rendering, so the

@@ -217,7 +217,7 @@ impl Group<'_> {
         (*end != RunEnd::Cancelled).then(|| ProblemView {
             since: Some(last.ended),
             details: vec![last.text.clone()],
-            command: format!("muster logs {name}"),
+            command: format!("muster {} {name}", if end.has_log() { "logs" } else { "explain" }),
             ..self.problem(ProblemType::JobFailed, "job", format!("job {name} failed"))
         })
     }

@@ -168,7 +168,7 @@ fn place(state: &State, name: &Name, layout: &Layout, slot: u32) -> Vec<String> 
 fn gates(state: &State, facts: &ServiceFacts<'_>, now: Timestamp) -> Vec<String> {
     let Some(kind) = state.services.get(facts.name).and_then(kind_of) else { return Vec::new() };
     let mut lines = Vec::new();
-    let health = kind.health(facts);
+    let health = super::writes::health(state, kind, facts);
     let reasons = health.reasons.iter().map(|reason| format!(": {reason}"));
     match state.services.get(facts.name).is_some_and(|service| service.stopped) {
         true => lines.push("stopped by an operator".to_owned()),

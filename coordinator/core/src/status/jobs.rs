@@ -110,7 +110,9 @@ pub fn notices(state: &State, now: Timestamp) -> Vec<String> {
         };
         notices.extend(service.job.last.as_ref().filter(is_news).map(|last| {
             let (ago, end) = (now.since(last.at), run_end(&last.end));
-            format!("job {name} failed {ago} ago: it {end}; see `muster logs {name}/1`")
+            let hint =
+                if last.end.has_log() { format!("; see `muster logs {name}/1`") } else { String::new() };
+            format!("job {name} failed {ago} ago: it {end}{hint}")
         }));
         let unscheduled = policy.schedule.as_ref().filter(|_| service.job.next.is_none());
         notices.extend(unscheduled.filter(|schedule| schedule.next(now).is_err()).map(|schedule| {

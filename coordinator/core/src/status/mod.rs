@@ -9,3 +9,4 @@ mod reason;
 pub mod traces;
 pub mod tunnel;
 pub mod view;
+mod writes;

@@ -6,6 +6,7 @@ use muster_model::time::{Millis, Timestamp};
 use muster_model::view::Scheduling;
 
 use crate::facts::{backups, kind_of, service_facts};
+use crate::kind::parts::has_log;
 use crate::kind::{MemberFacts, ServiceFacts, why_not_ready};
 use crate::state::{OperationKind, Primaries, State};
 
@@ -20,6 +21,9 @@ muster_model::reasons! {
     "recover-by-host" fn start_host(host: &Name, otherwise: &Reason) =>
         "start {host}, or run `systemctl restart muster-agent` there, which loses nothing; if it is permanently lost, \
          {otherwise}";
+    "recover-by-repair" fn repair_host(host: &Name, fault: &str, otherwise: &Reason) =>
+        "repair {host} ({fault}), which loses nothing; if it is permanently lost, {otherwise}";
+    "recover-by-start" fn unblock(member: &str) => "fix what keeps {member} from starting; see `muster explain {member}`";
     "recover-by-disk" fn mount_disk(host: &Name, otherwise: &Reason) =>
         "mount the data directory on {host} again, which loses nothing; if it is permanently lost, {otherwise}";
     "recover-by-restore" fn restore(service: &Name) =>
@@ -85,7 +89,9 @@ fn bring_back(
         let MemberFacts { slot, member, host_name, .. } = last_primary;
         let (title, container) =
             (format!("{}/{slot}", service.name), format!("muster-{}-{slot}-m{member}", service.name));
-        return (why_not_ready(service, last_primary), restart(&title, &container, host_name));
+        let recovery =
+            if has_log(last_primary) { restart(&title, &container, host_name) } else { unblock(&title) };
+        return (why_not_ready(service, last_primary), recovery);
     };
     let otherwise = if !shard.iter().all(|member| is_missing(member)) {
         use_replicas()
@@ -97,7 +103,13 @@ fn bring_back(
     let recovery = match missing {
         MemberFacts { lost: true, host_name, .. } => mount_disk(host_name, &otherwise),
         MemberFacts { scheduling: Scheduling::Maintenance, host_name, .. } => uncordon(host_name),
-        MemberFacts { host_name, .. } => start_host(host_name, &otherwise),
+        // The agent of an impaired host is running.
+        MemberFacts { host, host_name, .. } => {
+            match state.hosts.get(host).and_then(|it| it.impaired.as_ref()) {
+                Some(impaired) => repair_host(host_name, impaired.cause.text(), &otherwise),
+                None => start_host(host_name, &otherwise),
+            }
+        }
     };
     (why_not_ready(owner, missing), recovery)
 }

@@ -204,7 +204,8 @@ pub fn service(state: &State, local: &Local, name: &Name) -> Option<ServiceView>
     let row = state.services.get(name)?;
     let facts = service_facts(state, name, local.now);
     let pending = facts.as_ref().and_then(|facts| pending(state, row, facts));
-    let health = facts.as_ref().zip(kind_of(row)).map(|(facts, kind)| kind.health(facts));
+    let health =
+        facts.as_ref().zip(kind_of(row)).map(|(facts, kind)| super::writes::health(state, kind, facts));
     let unknown =
         || Health { word: HealthWord::Unknown, reasons: vec![reason::kind_not_supported(&row.spec.kind)] };
     let mut health = health.unwrap_or_else(unknown);

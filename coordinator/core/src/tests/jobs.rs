@@ -167,10 +167,9 @@ fn a_migration_that_cannot_start_or_loses_its_host_pauses_the_rollout() {
     let mut world = migrated(&json!({}));
     (world.lacks_bad_image, world.programs.exit) = (true, None);
     world.apply_services(migrating("never:2", &json!({})));
-    assert_eq!(
-        world.await_pause("web").reason.text(),
-        "job web-migrate did not start in time (image missing)"
-    );
+    let paused = world.await_pause("web");
+    assert_eq!(paused.reason.text(), "job web-migrate did not start in time (image missing)");
+    assert!(!paused.remedy.contains("muster logs") && paused.remedy.contains("op continue"), "{paused:?}");
     world.apply_services(migrating("web:3", &json!({})));
     world.rounds(20);
     world.down(world.host_of_first("web-migrate"));

@@ -107,6 +107,7 @@ mod unblocking;
 mod updates;
 mod volume_edits;
 mod what_if;
+mod write_failures;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,9 +1,11 @@
 //! Databases without a primary: what prevents it, and what status says about it.
 
+use muster_model::observed::Impairment;
 use muster_model::reason::MemberFlag;
 use serde_json::json;
 
 use super::*;
+use crate::state::Impaired;
 use crate::state::format::{FORMAT_4, decode_state, encode_state};
 use crate::status::view::{self, Local};
 
@@ -124,6 +126,11 @@ fn no_forced_failover_is_suggested_while_replicas_stream_from_a_silent_host() {
     lose_host_of(&mut world, primary);
     let text = outage(&world.state, "pg-main", 60).unwrap();
     assert!(text.contains("`systemctl restart muster-agent`") && !text.contains("patronictl"), "{text}");
+    let host = world.state.members[&primary].host.clone();
+    let impaired = Impaired { cause: Impairment::DiskFailing, services: [].into(), held: [].into() };
+    world.state.hosts.get_mut(&host).unwrap().impaired = Some(impaired);
+    let text = outage(&world.state, "pg-main", 60).unwrap();
+    assert!(text.contains("(its disk rejects writes)") && !text.contains("systemctl"), "{text}");
 }
 
 #[test]
@@ -136,6 +143,9 @@ fn the_minute_counts_from_the_first_failure_of_a_primary_whose_reports_keep_chan
     }
     let text = outage(&world.state, "pg-main", 0).unwrap();
     assert!(text.contains(&format!("`docker restart muster-pg-main-1-m{primary}`")), "{text}");
+    report(&mut world, primary, |seen| (seen.running, seen.detail) = (false, "Docker error: no".to_owned()));
+    let text = outage(&world.state, "pg-main", 0).unwrap();
+    assert!(text.contains("Docker error: no") && !text.contains("muster logs"), "{text}");
 }
 
 #[test]

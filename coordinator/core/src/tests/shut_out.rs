@@ -217,7 +217,9 @@ fn a_lost_server_is_replaced_while_what_is_declared_waits_for_an_operator() {
     let refused = ("users".to_owned(), TaskOutcome::Failed { why: "no such policy".to_owned() });
     let progress = ProcedureProgress { asked: None, answers: vec![refused; 10] };
     let turn = Turn { state: &world.state, id, operation: &world.state.operations[&id], now: world.now };
-    let stuck = ProcedureStep::stuck("files", 1, test_reason("no such policy"));
+    let service = name("files");
+    let facts = crate::facts::service_facts(&world.state, &service, world.now).unwrap();
+    let stuck = ProcedureStep::stuck(&facts, 1, test_reason("no such policy"));
     let advance = step_of(&turn, stuck, progress).unwrap();
     world.must(CommandKind::Advance(Box::new(advance)));
     world.run_for(Millis::seconds(60));

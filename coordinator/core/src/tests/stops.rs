@@ -3,12 +3,14 @@
 use crate::reconcile::hosts::publish;
 use muster_model::ids::LogIndex;
 use muster_model::observed::{ContainerState, EngineStatus, MemberStatus, Refusal, Report};
+use muster_model::view::HealthWord;
 
 use super::*;
 use crate::facts::service_facts;
 use crate::kind::MemberFacts;
 use crate::observe::reports::from_report;
 use crate::state::command::Act;
+use crate::status::explain;
 
 const SERVICE: &str = "pg-main";
 
@@ -180,4 +182,32 @@ fn an_update_shows_why_a_container_cannot_be_created() {
     world.lead();
     let update = world.state.operations.values().next_back().unwrap();
     assert!(format!("{:?}", update.status).contains("no such user"), "{update:?}");
+}
+
+#[test]
+fn status_and_explain_show_why_docker_refuses_a_container() {
+    let refused = || Refusal::Engine { message: "range of CPUs is from 0.01 to 1.00".to_owned() };
+    let mut world = World::new(1);
+    world.apply_spec(&spec(serde_json::json!({ SERVICE: { "kind": "postgres", "mode": "single" } })));
+    world.run_until("ready", |state| !state.members.is_empty() && all_ready(state));
+    world.run_for(Millis::seconds(5));
+    let counter = publish(&mut world);
+    // Without a container, with one that does not start, with an older stopped one, and with an older running one.
+    for (hash, runs) in [(Some(""), false), (None, false), (Some("older"), false), (Some("older"), true)] {
+        let planned = world.state.members[&first(&world)].rendering.as_ref().unwrap().container_hash.clone();
+        let state = match runs {
+            true => ContainerState::Running { since: Timestamp(1) },
+            false => ContainerState::Refused { why: refused() },
+        };
+        report_with(&mut world, counter, state, |status| {
+            status.container_hash = hash.unwrap_or(&planned).to_owned();
+            status.successor = runs.then(refused);
+        });
+        let health = world.shown(SERVICE).health;
+        let explained = explain::named(&world.state, &name(SERVICE), world.now).unwrap();
+        for text in [format!("{health:?}"), format!("{:?}", explained.sections)] {
+            assert!(text.contains("Docker error: range of CPUs"), "{hash:?}, {runs}: {text}");
+        }
+        assert!(hash.is_some_and(|it| !it.is_empty()) || health.word == HealthWord::Down, "{health:?}");
+    }
 }

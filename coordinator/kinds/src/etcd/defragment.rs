@@ -289,7 +289,7 @@ fn abandoned(
             ProcedureStep::Record { key: ABANDONED_KEY.to_owned(), value: service.now.0.to_string() }
         }
         true => ProcedureStep::Failed(reason),
-        false => ProcedureStep::stuck(service.name.as_str(), service.members[0].slot, reason),
+        false => ProcedureStep::stuck(service, service.members[0].slot, reason),
     })
 }
 

@@ -158,7 +158,7 @@ pub fn proceed(
     let Some(list) = list else { return list_members(service, contact, answers) };
     let Some(url) = peer_url(new) else {
         let reason = reason::no_address(service.name, new.slot);
-        return ProcedureStep::stuck(service.name.as_str(), new.slot, reason);
+        return ProcedureStep::stuck(service, new.slot, reason);
     };
     if let Some(gone) = list.members.iter().find(|row| !is_current_member(service, row)) {
         let what = if gone.name.is_empty() { gone.peer_urls.join(", ") } else { gone.name.clone() };
@@ -212,7 +212,7 @@ fn list_members(
     match failures.last() {
         Some((label, outcome)) if failures.len() >= TRIES_MAX => {
             let why = reason::join_failed(service.name, status(service, label).text(), &outcome.to_string());
-            ProcedureStep::stuck(service.name.as_str(), contact.slot, why)
+            ProcedureStep::stuck(service, contact.slot, why)
         }
         _ => task(service, contact, LIST.to_owned(), "list", &json!({})),
     }

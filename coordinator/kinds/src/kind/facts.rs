@@ -55,6 +55,9 @@ pub struct MemberFacts {
     pub lost: bool,
     /// Its previous container still serves, because its agent cannot create the new one.
     pub kept: bool,
+    /// Why its agent cannot create its container, such as Docker's error; empty if it has reported no reason. Only for
+    /// messages.
+    pub create_error: String,
     /// Set while it is fenced off from its peers.
     pub shut_out: Option<ShutOut>,
     /// It is an old primary that the other hosts refuse until its agent confirms a restart.
@@ -63,6 +66,9 @@ pub struct MemberFacts {
     /// discard its writes.
     pub awaited_until: Option<Timestamp>,
 }
+
+/// Returns the error with which the disk of a member's host rejects writes, if it does.
+pub type DiskError<'a> = &'a dyn Fn(&MemberFacts) -> Option<String>;
 
 /// The fencing of a member that is about to be retired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -52,7 +52,7 @@ pub use configurable::{Configurable, Problem};
 pub use context::{Peer, RenderContext, Used};
 pub use correction::{Correction, Part};
 pub use drillable::{Drillable, WriterEngine};
-pub use facts::{MemberFacts, ServiceFacts, ShutOut};
+pub use facts::{DiskError, MemberFacts, ServiceFacts, ShutOut};
 pub use failover::Failover;
 pub use fencing::{Fencing, HostLoss, Promotion};
 pub use layout::{Apart, Child, HostPort, Layout, SecretNeed};
@@ -175,6 +175,12 @@ pub trait Kind: Lifecycle {
 
     /// The health of the service, and the reasons if it is not healthy.
     fn health(&self, service: &ServiceFacts<'_>) -> Health;
+
+    /// Why a formed service cannot commit, whatever its members' readiness. It is then shown as down; no decision reads
+    /// this.
+    fn write_failures(&self, _service: &ServiceFacts<'_>, _disk_error: DiskError<'_>) -> Vec<Reason> {
+        Vec::new()
+    }
 
     /// Extra lines for the service's status page, such as quorum and failover candidates.
     fn detail(&self, _service: &ServiceFacts<'_>) -> Vec<String> {

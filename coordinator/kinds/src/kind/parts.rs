@@ -16,7 +16,7 @@ use muster_state::model::observed::Observed;
 
 use super::reason;
 use super::settings::Fields;
-use super::{MemberFacts, Peer, Problem, ServiceFacts, UpdateStep};
+use super::{DiskError, MemberFacts, Peer, Problem, ServiceFacts, UpdateStep};
 
 /// How long a new leader applies `liveness::seen_since`. It must cover the longest wait for a member before a decision.
 pub const NEW_LEADER_GRACE: Millis = Millis::seconds(180);
@@ -326,14 +326,34 @@ pub fn why_not_ready(service: &ServiceFacts<'_>, member: &MemberFacts) -> Reason
         _ if !member.host_up && member.scheduling == Scheduling::Maintenance => reason::host_in_maintenance(),
         _ if !member.host_up => reason::host_down(),
         _ if !member.started => reason::not_started(),
-        None if member.missing => reason::container_not_created(service.name),
-        None if member.kept => reason::new_container_not_created(service.name),
+        None if member.kept => reason::new_container_not_created(service.name, &member.create_error),
+        None if member.missing || !member.create_error.is_empty() => {
+            reason::container_not_created(service.name, &member.create_error)
+        }
         None => reason::no_status(),
         Some(seen) if !seen.detail.is_empty() => reason::member_condition(&seen.detail),
         Some(seen) if !seen.running => reason::not_running(),
         Some(_) => reason::not_ready(),
     };
     reason::member_not_ready(&title(service, member), &cause)
+}
+
+/// Whether the member is known to have a container that has run, and so a log. Only for hints.
+pub fn has_log(member: &MemberFacts) -> bool {
+    member.kept || member.seen.as_ref().is_some_and(|seen| seen.running || seen.failure.is_some())
+}
+
+/// Why a running primary cannot commit. Its write check changes one row in space that is already allocated, and so can
+/// succeed on a full disk.
+pub fn write_failure(
+    service: &ServiceFacts<'_>,
+    primary: &MemberFacts,
+    disk_error: DiskError<'_>,
+) -> Option<Reason> {
+    let member = title(service, primary);
+    let fails = primary.seen.as_ref().is_some_and(|seen| seen.writes == Some(false));
+    let on_disk = disk_error(primary).map(|error| reason::writes_fail_on_disk(&member, &error));
+    on_disk.or_else(|| fails.then(|| reason::writes_fail(&member)))
 }
 
 /// Checks that all other members are ready.

@@ -6,7 +6,7 @@ use muster_model::reason::Reason;
 use muster_state::model::procedure::{OPERATOR_CONFIRMATION, Procedure};
 use muster_state::state::command::TaskDraft;
 
-use super::ServiceFacts;
+use super::{ServiceFacts, parts};
 
 /// Multi-step work that a kind starts automatically, such as a cold start.
 pub trait Procedures: Sync {
@@ -90,8 +90,14 @@ impl ProcedureStep {
 
     /// Pauses after repeated failures. Resuming retries the step.
     #[must_use]
-    pub fn stuck(service: &str, slot: u32, reason: Reason) -> Self {
-        let remedy = format!("check the members' logs, for example with `muster logs {service}/{slot}`");
+    pub fn stuck(service: &ServiceFacts<'_>, slot: u32, reason: Reason) -> Self {
+        let has_log = service.members.iter().any(|member| member.slot == slot && parts::has_log(member));
+        let remedy = match has_log {
+            true => {
+                format!("check the members' logs, for example with `muster logs {}/{slot}`", service.name)
+            }
+            false => format!("see `muster explain {}/{slot}`", service.name),
+        };
         Self::NeedsOperator { reason, remedy, confirms: false }
     }
 }

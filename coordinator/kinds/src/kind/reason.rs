@@ -10,9 +10,11 @@ muster_model::reasons! {
     "host-down" fn host_down() [HostUnavailable] => "host is down";
     "host-in-maintenance" fn host_in_maintenance() [HostUnavailable] => "host is in maintenance";
     "not-started" fn not_started() => "not started yet";
-    "container-not-created" fn container_not_created(service: &Name) => "container not created yet; see `muster ps {service}`";
-    "new-container-not-created" fn new_container_not_created(service: &Name) =>
-        "the old container is still running because the new one cannot be created; see `muster ps {service}`";
+    "container-not-created" fn container_not_created(service: &Name, error: &str) => "container not created: {error}";
+    "new-container-not-created" fn new_container_not_created(service: &Name, error: &str) =>
+        "the old container is still running because the new one cannot be created: {error}";
+    "writes-fail-on-disk" fn writes_fail_on_disk(member: &str, error: &str) => "writes fail on {member}: {error}";
+    "writes-fail" fn writes_fail(member: &str) => "writes fail: the write check does not succeed on {member}";
     "no-status" fn no_status() => "no status reported yet";
     /// A member's own description of its condition.
     "member-condition" fn member_condition(detail: &str) => "{detail}";

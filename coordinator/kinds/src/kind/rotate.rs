@@ -178,11 +178,7 @@ fn next_task(
     let slot =
         service.members.iter().find(|member| member.member == task.member).map_or(1, |member| member.slot);
     if tries.len() >= TRIES_MAX {
-        return Some(ProcedureStep::stuck(
-            service.name.as_str(),
-            1,
-            reason::rotation_task_failed(service.name, slot, why),
-        ));
+        return Some(ProcedureStep::stuck(service, 1, reason::rotation_task_failed(service.name, slot, why)));
     }
     Some(ProcedureStep::Task {
         label,

@@ -370,11 +370,7 @@ fn choose(
             Some((_, TaskOutcome::Failed { why } | TaskOutcome::Refused { why })) => why.as_str(),
             _ => "the agent was interrupted",
         };
-        return ProcedureStep::stuck(
-            service.name.as_str(),
-            best.member.slot,
-            reason::mark_failed(&member, error),
-        );
+        return ProcedureStep::stuck(service, best.member.slot, reason::mark_failed(&member, error));
     }
     let at = format!("{}:{}", best.position.uuid, best.position.seqno);
     one_shot(label, reason::marking_bootstrap(&member, &at), best.member.member, &["mark", &at])

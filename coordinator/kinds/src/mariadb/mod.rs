@@ -57,8 +57,8 @@ use crate::kind::rotate::{self, Rotation};
 use crate::kind::settings_schema::describe;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
-    Child, Configurable, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy, Problem,
-    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
+    Child, Configurable, DiskError, Drillable, Endpoint, Failover, Kind, Layout, Lifecycle, Peer, Policy,
+    Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
     Survivability, UpdateStep, WriterEngine, growth, parts,
 };
 use crate::kind::{tls, watchdog};
@@ -180,6 +180,10 @@ impl Kind for Mariadb {
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
         growth::health(service).unwrap_or_else(|| decide::health(service))
+    }
+
+    fn write_failures(&self, service: &ServiceFacts<'_>, disk_error: DiskError<'_>) -> Vec<Reason> {
+        Vec::from_iter(decide::leader(service).and_then(|it| parts::write_failure(service, it, disk_error)))
     }
 
     fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {

@@ -12,7 +12,7 @@ use super::settings::Settings;
 use super::{confirm, logical_state, lower, pool, reason};
 use crate::kind::parts::slots;
 use crate::kind::reason::slots_unfilled;
-use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
+use crate::kind::{DiskError, MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
 
 /// The primary, according to the latest reports.
 pub fn leader<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
@@ -156,6 +156,20 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
         Some(_) => serving(service, settings, &mut reasons),
     };
     parts::health(word, reasons)
+}
+
+/// Why the primary cannot commit. Without its etcd it still can, as long as it reaches all replicas (`failsafe_mode`).
+pub fn write_failure(
+    service: &ServiceFacts<'_>,
+    settings: &Settings,
+    disk_error: DiskError<'_>,
+) -> Option<Reason> {
+    let primary = leader(service)?;
+    // The write check of a server without a free connection counts as passed.
+    let is_unchecked = primary.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(FULL));
+    let is_alone = |other: &MemberFacts| other.member == primary.member || !parts::may_serve(other);
+    let is_blocked = settings.strict && is_unchecked && service.members.iter().all(is_alone);
+    parts::write_failure(service, primary, disk_error).or_else(|| is_blocked.then(reason::writes_blocked))
 }
 
 /// The health while the primary accepts writes: the worst result of all checks.

@@ -75,9 +75,9 @@ use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
-    Child, Configurable, Drillable, Endpoint, Failover, Fencing, Kind, Layout, Lifecycle, MemberFacts, Peer,
-    Policy, Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation,
-    ServiceFacts, Survivability, UpdateStep, WriterEngine, parts,
+    Child, Configurable, DiskError, Drillable, Endpoint, Failover, Fencing, Kind, Layout, Lifecycle,
+    MemberFacts, Peer, Policy, Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed,
+    SecretRotation, ServiceFacts, Survivability, UpdateStep, WriterEngine, parts,
 };
 use crate::kind::{Correction, tls, watchdog};
 
@@ -224,6 +224,10 @@ impl Kind for Postgres {
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
         declared::health(service, decide::health(service, Settings::of(service.spec)))
+    }
+
+    fn write_failures(&self, service: &ServiceFacts<'_>, disk_error: DiskError<'_>) -> Vec<Reason> {
+        Vec::from_iter(decide::write_failure(service, Settings::of(service.spec), disk_error))
     }
 
     fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {

@@ -90,7 +90,7 @@ pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) ->
     if count(answers, PROMOTE) >= TRIES_MAX {
         let last = tried.map(|(_, outcome)| outcome.to_string()).unwrap_or_default();
         let reason = reason::promotion_failed(&format!("{}/{}", service.name, best.slot), &last);
-        return ProcedureStep::stuck(service.name.as_str(), best.slot, reason);
+        return ProcedureStep::stuck(service, best.slot, reason);
     }
     promote(service, best)
 }

@@ -53,6 +53,12 @@ pub fn add(health: &mut Health, service: &ServiceFacts<'_>, settings: &Settings)
     }
 }
 
+/// The primaries that are out of memory. They stay ready, and Redis itself reports a disk that it needs and cannot write.
+pub fn write_failures(service: &ServiceFacts<'_>) -> Vec<Reason> {
+    let full = service.members.iter().filter(|member| fact(member, FULL).is_some());
+    full.map(|member| reason::out_of_memory(&slot_name(service, member.slot), &member.host_name)).collect()
+}
+
 fn fact<'a>(member: &'a MemberFacts, name: &str) -> Option<&'a str> {
     member.seen.as_ref()?.facts.get(name).map(String::as_str)
 }

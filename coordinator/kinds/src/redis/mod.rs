@@ -74,9 +74,9 @@ use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
 use crate::kind::versions::ReleaseLine;
 use crate::kind::{
-    Child, Configurable, Correction, Drillable, Endpoint, Failover, Fencing, Kind, Layout, Lifecycle, Peer,
-    Policy, Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation,
-    ServiceFacts, Survivability, UpdateStep, WriterEngine, growth, parts,
+    Child, Configurable, Correction, DiskError, Drillable, Endpoint, Failover, Fencing, Kind, Layout,
+    Lifecycle, Peer, Policy, Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed,
+    SecretRotation, ServiceFacts, Survivability, UpdateStep, WriterEngine, growth, parts,
 };
 use crate::kind::{tls, watchdog};
 
@@ -184,6 +184,10 @@ impl Kind for Redis {
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
         growth::health(service).unwrap_or_else(|| decide::health(service, Settings::of(service.spec)))
+    }
+
+    fn write_failures(&self, service: &ServiceFacts<'_>, _disk_error: DiskError<'_>) -> Vec<Reason> {
+        conditions::write_failures(service)
     }
 
     fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {

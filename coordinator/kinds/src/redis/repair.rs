@@ -90,7 +90,7 @@ pub fn proceed(
         if tries.len() >= TRIES_MAX {
             let why = reason::attempts_exhausted(&need.status, &error, tries.len());
             let slot = service.members.iter().find(|m| m.member == task.member).map_or(1, |m| m.slot);
-            return ProcedureStep::stuck(service.name.as_str(), slot, why);
+            return ProcedureStep::stuck(service, slot, why);
         }
         if since < RETRY_AFTER {
             return ProcedureStep::Wait(reason::retrying(&need.status, &error));

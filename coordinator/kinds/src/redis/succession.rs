@@ -150,7 +150,7 @@ pub fn fail_over(
             ProcedureStep::Wait(reason::retrying_offsets())
         }
         _ if attempts.len() >= ATTEMPTS_MAX => {
-            ProcedureStep::stuck(service.name.as_str(), first.slot, reason::offsets_unavailable(service.name))
+            ProcedureStep::stuck(service, first.slot, reason::offsets_unavailable(service.name))
         }
         _ => ask(),
     }

@@ -206,6 +206,7 @@ pub(super) fn node(slot: u32, host: u32, of: Result<u32, u32>) -> MemberFacts {
         had_data: false,
         lost: false,
         kept: false,
+        create_error: String::new(),
         shut_out: None,
         fenced: false,
         awaited_until: None,

@@ -8,8 +8,8 @@ use muster_model::view::{Health, HealthWord};
 use super::observe::{NEEDED, UNREACHABLE, WAITING};
 use super::settings::{IMAGE, Settings};
 use super::{heal, reason, trial};
-use crate::kind::reason::{bootstrap_awaits_placement, slots_unfilled};
-use crate::kind::{MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
+use crate::kind::reason::{bootstrap_awaits_placement, slots_unfilled, writes_fail_on_disk};
+use crate::kind::{DiskError, MemberFacts, ServiceFacts, Survivability, UpdateStep, parts};
 
 /// The time after which a server retries drives that did not respond at its startup.
 const DRIVE_RETRY: Millis = Millis::seconds(20);
@@ -118,6 +118,21 @@ pub fn health(service: &ServiceFacts<'_>, settings: &Settings) -> Health {
         }
     }
     parts::health(word, reasons)
+}
+
+/// The failing disks, if the other drives of the ready members are no write quorum.
+pub fn write_failures(
+    service: &ServiceFacts<'_>,
+    settings: &Settings,
+    disk_error: DiskError<'_>,
+) -> Vec<Reason> {
+    let writable =
+        service.members.iter().filter(|it| parts::is_ready(it) && disk_error(it).is_none()).count();
+    if writable as u32 * settings.erasure.drives >= settings.erasure.write_quorum() {
+        return Vec::new();
+    }
+    let failure = |member| Some(writes_fail_on_disk(&parts::title(service, member), &disk_error(member)?));
+    service.members.iter().filter_map(failure).collect()
 }
 
 /// The number of members with this member's variant: the command, environment and image, which servers

@@ -287,7 +287,7 @@ fn attempt(service: &ServiceFacts<'_>, call: Call, answers: &[(String, TaskOutco
     let tries = answers.iter().rev().take_while(|(label, _)| *label == call.label).count();
     let why = answers.last().and_then(|(_, outcome)| failure(outcome));
     if let Some(why) = why.filter(|_| tries >= TRIES_MAX) {
-        return ProcedureStep::stuck(service.name.as_str(), 1, reason::request_failed(&call.status, &why));
+        return ProcedureStep::stuck(service, 1, reason::request_failed(&call.status, &why));
     }
     let ready: Vec<_> = service.members.iter().filter(|member| parts::is_ready(member)).collect();
     // Rotate through the members, in case one does not respond.

@@ -257,7 +257,7 @@ fn retry(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)], why: &st
         return start(service, answers);
     }
     let slot = executor(service).map_or(1, |member| member.slot);
-    ProcedureStep::stuck(service.name.as_str(), slot, reason::heal_failed(why))
+    ProcedureStep::stuck(service, slot, reason::heal_failed(why))
 }
 
 /// Handles objects that need a missing drive. Retiring that drive loses them, so an operator must confirm.

@@ -52,8 +52,8 @@ use crate::kind::front::Front;
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
 use crate::kind::{
-    CONSOLE, Child, Configurable, Drillable, Endpoint, Kind, Layout, Lifecycle, Peer, Policy, Problem,
-    ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
+    CONSOLE, Child, Configurable, DiskError, Drillable, Endpoint, Kind, Layout, Lifecycle, Peer, Policy,
+    Problem, ProcedureStep, Procedures, Provider, RenderContext, SecretNeed, SecretRotation, ServiceFacts,
     Survivability, UpdateStep, WriterEngine, parts,
 };
 use crate::kind::{tls, watchdog};
@@ -176,6 +176,10 @@ impl Kind for S3 {
 
     fn health(&self, service: &ServiceFacts<'_>) -> Health {
         decide::health(service, Settings::of(service.spec))
+    }
+
+    fn write_failures(&self, service: &ServiceFacts<'_>, disk_error: DiskError<'_>) -> Vec<Reason> {
+        decide::write_failures(service, Settings::of(service.spec), disk_error)
     }
 
     fn detail(&self, service: &ServiceFacts<'_>) -> Vec<String> {

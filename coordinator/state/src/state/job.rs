@@ -98,6 +98,12 @@ pub enum RunEnd {
 }
 
 impl RunEnd {
+    /// Whether the run's container has started, and is still there with its log.
+    #[must_use]
+    pub const fn has_log(&self) -> bool {
+        matches!(self, Self::Exited { .. } | Self::TimedOut { .. })
+    }
+
     /// Whether the program exited with code 0.
     #[must_use]
     pub const fn is_success(&self) -> bool {

@@ -38,8 +38,10 @@ impl Backups<'_> {
         }
         let restarts =
             sidecar.observed.as_ref().map_or(0, |seen| seen.restarts.saturating_sub(run.runner.restarts));
+        let has_log = sidecar.last_start.is_some() && sidecar.seen().is_some();
+        let hint = || if has_log { self.see_logs(BACKUP_ROLE) } else { self.see_status() };
         if restarts >= RESTARTS_MAX {
-            return Some(self.fail(error(&reason::container_crashed(restarts), self.see_logs(BACKUP_ROLE))));
+            return Some(self.fail(error(&reason::container_crashed(restarts), hint())));
         }
         // An order that starts again would take a stop that is about to end for its own.
         if run.stopped_member().is_some() && report.is_none() {
@@ -50,7 +52,7 @@ impl Backups<'_> {
             let since = if has_reported { run.progress.at.max(sidecar.observed_at) } else { run.progress.at };
             let why = reason::not_acknowledged(ACKNOWLEDGE_LIMIT);
             let is_late = self.now.since(since) >= ACKNOWLEDGE_LIMIT || self.is_stalled(&run.progress);
-            return is_late.then(|| self.fail(error(&why, self.see_logs(BACKUP_ROLE))));
+            return is_late.then(|| self.fail(error(&why, hint())));
         };
         match report.state {
             OrderState::Failed => self.failed(run, report),

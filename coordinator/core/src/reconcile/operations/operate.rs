@@ -620,7 +620,10 @@ fn waits_for(state: &State, title: &str, row: &MemberFacts) -> Reason {
     let what = match row.seen.as_ref().or(failing) {
         _ if !row.host_up && row.scheduling == Scheduling::Maintenance => host_in_maintenance(),
         _ if !row.host_up => host_down(),
-        None => stored.map_or_else(reason::container_not_reported, container::unreported),
+        None => because(
+            stored.map_or_else(reason::container_not_reported, container::unreported),
+            &row.create_error,
+        ),
         Some(seen) if !seen.running => because(not_running(), &seen.detail),
         Some(seen) if !seen.ready => because(not_ready(), &seen.detail),
         Some(seen) => because(not_caught_up(), &seen.detail),

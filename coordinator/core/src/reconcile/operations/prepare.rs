@@ -111,7 +111,7 @@ pub fn await_job(turn: &Turn<'_>, job: &Name, revision: Revision, newest: Revisi
     // Resuming chooses again, which requests a new run.
     let mut failed =
         Advance { step: Some(Step::Choose), ..turn.fail(&reason::job_failed(job, &run_end(&last.end))) };
-    if let Some(paused) = &mut failed.needs_operator {
+    if let Some(paused) = failed.needs_operator.as_mut().filter(|_| last.end.has_log()) {
         paused.remedy = format!("read its log with `muster logs {job}/1`; {}", paused.remedy);
     }
     Some(failed)
