@@ -31,7 +31,9 @@ pub(super) async fn run(parts: Parts, listen: ListenAddress) -> Result<(), Infal
 async fn handle(parts: &Parts, request: Request<IpAddr>) -> Reply {
     let status = parts.consensus.status();
     match request.uri().path() {
-        "/metrics" if leads(&status) => Reply::metrics(with_platform(parts, own(parts, &status)).await),
+        "/metrics" if is_current(parts, &status) => {
+            Reply::metrics(with_platform(parts, own(parts, &status)).await)
+        }
         "/metrics" => Reply::metrics(own(parts, &status).encode()),
         "/healthz" => Reply::check(None),
         "/readyz" if !has_leader(&status) => Reply::check(Some("no leader")),
@@ -44,7 +46,7 @@ async fn handle(parts: &Parts, request: Request<IpAddr>) -> Reply {
 pub async fn page(parts: &Parts, node: u64) -> String {
     let status = parts.consensus.status();
     match node {
-        0 if leads(&status) => with_platform(parts, Page::default()).await,
+        0 if is_current(parts, &status) => with_platform(parts, Page::default()).await,
         _ if node == status.node => own(parts, &status).encode(),
         _ => String::new(),
     }
@@ -60,6 +62,11 @@ fn votes(status: &Status) -> (usize, usize) {
 fn leads(status: &Status) -> bool {
     let (voters, reachable) = votes(status);
     status.am_leader && reachable > voters / 2
+}
+
+/// A leader that cannot commit records no reports. Like one without a quorum, it has no metrics of the platform.
+fn is_current(parts: &Parts, status: &Status) -> bool {
+    leads(status) && parts.consensus.leader_stall().is_none()
 }
 
 fn has_leader(status: &Status) -> bool {
@@ -85,10 +92,6 @@ async fn with_platform(parts: &Parts, mut page: Page) -> String {
     let state = crate::status::after_reports(parts).await;
     let permit = COMPUTING.acquire().await;
     add_group(&mut page, &parts.consensus.status());
-    // A leader that cannot commit records no reports, so its state may be of any age.
-    if parts.consensus.leader_stall().is_some() {
-        return page.encode();
-    }
     let (outside, term) = (crate::status::outside(parts, &state), crate::status::term(parts));
     let encoded = simulated::blocking(move || {
         let _permit = permit;

@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use muster_model::view::{Liveness, PlatformView};
+use muster_model::view::{HealthWord, Liveness, PlatformView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ use crate::writer::{Writer, connections, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "disk-pressure",
-    what: "hosts whose disks are over 85 % or 95 % full are reported and take no new members, while existing members keep running",
+    what: "hosts whose disks are over 85 % or 95 % full are reported and take no new members, while existing members keep running; with all disks full, status shows neither a serving database nor old state as current",
     runs: 3,
     act: pressure,
     ..Scenario::DEFAULT
@@ -36,6 +36,11 @@ const BALLAST: &str = "/var/lib/muster/agent/ballast";
 const REFUSED: i32 = 3;
 const SPREAD: &str = "spread";
 const PINNED: &str = "pinned";
+/// The exit code of a status that is not current.
+const NOT_CURRENT: i32 = 6;
+/// The bytes of a comment that pads a spec, and enough such specs to use up the space that a Raft log has preallocated.
+const PADDING: usize = 200 << 10;
+const SPECS_MAX: usize = 150;
 const WRITER_PORT: u16 = 9_431;
 
 pub fn prepare(platform: &Platform) -> Result<()> {
@@ -190,9 +195,64 @@ fn pressure(platform: &Platform) -> Result<Value> {
     let summary = writer.finish()?;
     judge_losses(&summary, 100)?;
     ensure!(gap < 5_000, "no write for {gap} ms");
+
+    let shown = all_filled(platform, &hosts);
+    for host in &hosts {
+        exec(host, &["rm", "-f", FILLER])?;
+    }
+    let shown = shown?;
+    platform.wait_healthy(platform.settings.service.as_str(), 3 * SOON)?;
     Ok(json!({
+        "all_full": shown,
         "above_85": nearly, "above_95": full, "resumed_after_s": back, "acked": summary["acked"], "max_gap_ms": gap,
     }))
+}
+
+/// Takes all free space, also what the agents and coordinators have released since the last call.
+fn fill_completely(hosts: &[Host]) -> Result<()> {
+    let script = format!(
+        "touch {FILLER}; fallocate -l $(( $(stat -c %s {FILLER}) + $(df -B1 --output=avail {DISK} | tail -1) )) {FILLER}; \
+         cat /dev/zero >> {FILLER}"
+    );
+    hosts.iter().try_for_each(|host| Ok(host.exec(&["sh", "-c", &script]).map(drop)?))
+}
+
+/// Fills all disks, and then the Raft logs. Returns what status says of the database, and then of the coordinators.
+fn all_filled(platform: &Platform, hosts: &[Host]) -> Result<Value> {
+    let reason = wait("a database that is shown as down", SOON, || {
+        fill_completely(hosts)?;
+        let mut services = platform.status()?.services.into_iter();
+        let health = services.find(|it| it.name == platform.settings.service).context("no database")?.health;
+        let reason = health.reasons.iter().find(|it| it.code() == "writes-fail-on-disk");
+        Ok(reason
+            .filter(|_| health.word == HealthWord::Down)
+            .with_context(|| format!("{health:?}"))?
+            .to_string())
+    })?;
+    let (spec, mut padding) = (bootstrap::spec(platform, specs::IMAGE)?, PADDING);
+    for number in 0..SPECS_MAX {
+        fill_completely(hosts)?;
+        let path =
+            platform.write_spec("large.yaml", &format!("# {number} {}\n{spec}", "x".repeat(padding)))?;
+        if !platform.cli.output(&["--yes", "apply", "--detach", &path.to_string_lossy()])?.status.success() {
+            padding /= 4;
+        }
+        if padding < PADDING / 16 {
+            break;
+        }
+    }
+    let hint = wait("a status that is marked as old", SOON, || {
+        let out = platform.cli.output(&["status"])?;
+        let (page, hint) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+        ensure!(out.status.code() == Some(NOT_CURRENT) && page.starts_with("CANNOT COMMIT"), "{page}{hint}");
+        println!("{page}{hint}");
+        ensure!(page.contains("? of 3 ready") && !page.contains(" healthy "), "{page}");
+        ensure!(hint.contains("disk is full") && !hint.contains("systemctl"), "{hint}");
+        Ok(hint.into_owned())
+    })?;
+    let doctor = platform.cli.output(&["doctor"])?;
+    ensure!(doctor.status.code() == Some(NOT_CURRENT), "{doctor:?}");
+    Ok(json!({ "database": reason, "coordinators": hint }))
 }
 
 /// Checks that all hosts stay ready, and that no member moves or changes its role. Returns the number of polls.
