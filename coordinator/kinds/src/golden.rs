@@ -250,7 +250,6 @@ fn blessing() -> bool {
 
 /// Compares a rendered member with `tests/golden/<case>/`: `member.json`, and each file as it will be.
 pub fn compare(case: &str, rendered: &Rendered) {
-    let dir = golden_dir().join(case);
     let mut bare = rendered.clone();
     let mut files = BTreeMap::new();
     for file in &mut bare.files {
@@ -258,12 +257,18 @@ pub fn compare(case: &str, rendered: &Rendered) {
         files.insert(flat.clone(), std::mem::replace(&mut file.content, format!("=> {flat}")));
     }
     files.insert("member.json".to_owned(), format!("{}\n", serde_json::to_string_pretty(&bare).unwrap()));
+    compare_files(case, &files);
+}
+
+/// Asserts that `tests/golden/<case>/` has exactly these files, with these texts.
+pub fn compare_files(case: &str, files: &BTreeMap<String, String>) {
+    let dir = golden_dir().join(case);
     if blessing() {
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir).unwrap();
         files.iter().for_each(|(file, text)| fs::write(dir.join(file), text).unwrap());
     }
-    for (file, text) in &files {
+    for (file, text) in files {
         let golden = fs::read_to_string(dir.join(file)).unwrap_or_default();
         assert_eq!(
             &golden, text,

@@ -58,6 +58,7 @@ mod lost_during_operations;
 mod maintenance;
 mod major_upgrades;
 mod monitoring;
+mod new_services;
 mod next_steps;
 mod notifications;
 mod operation_entries;
