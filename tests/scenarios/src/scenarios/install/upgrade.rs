@@ -80,7 +80,8 @@ pub const MIDWAY: Scenario = Scenario {
     ..Scenario::DEFAULT
 };
 
-const IMAGES: &[&str] = &["mariadb-11", "minio", "redis-8"];
+/// With the S3 image of the previous release, which creates the services.
+const IMAGES: &[&str] = &["mariadb-11", "minio-2026-02-12-p1", "redis-8"];
 const CLIENT: &str = "client";
 const SOON: Duration = Duration::from_secs(60);
 /// Long enough for new binaries to restart a container, if they were going to.
