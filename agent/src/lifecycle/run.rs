@@ -6,12 +6,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use muster_model::capabilities::agent_features;
 use muster_model::ids::BootId;
-use muster_model::image::pin::{PINS_FEATURE, native_architecture};
-use muster_model::network::ALLOW_LISTS_FEATURE;
+use muster_model::image::pin::native_architecture;
 use muster_model::observed::HostFacts;
-use muster_model::plan::LINKS_FEATURE;
-use muster_model::plan::OPTIONS_FEATURE;
 use muster_model::time::Millis;
 use muster_runtime::clock::SystemClock;
 use muster_runtime::metrics::ListenAddress;
@@ -147,30 +145,7 @@ fn facts(state: &Path) -> anyhow::Result<HostFacts> {
         encryption: Disk::new(state).encryption(),
         ipv6: ipv6::addresses::public(),
         architecture: native_architecture().to_owned(),
-        features: vec![
-            PINS_FEATURE.to_owned(),
-            muster_model::image::layers::LAYERS_FEATURE.to_owned(),
-            muster_model::plan::FENCING.to_owned(),
-            muster_model::connection::TUNNEL_FEATURE.to_owned(),
-            OPTIONS_FEATURE.to_owned(),
-            muster_model::plan::COPIES_FEATURE.to_owned(),
-            muster_model::plan::PATCHES_FEATURE.to_owned(),
-            muster_model::plan::COMMANDS_FEATURE.to_owned(),
-            muster_model::plan::ENTRY_FEATURE.to_owned(),
-            muster_model::plan::IPV6_FEATURE.to_owned(),
-            muster_model::plan::SETUP_FEATURE.to_owned(),
-            muster_model::plan::LEDGER_FEATURE.to_owned(),
-            muster_model::plan::PROBE_HEADERS_FEATURE.to_owned(),
-            LINKS_FEATURE.to_owned(),
-            muster_model::plan::HOST_FAULTS_FEATURE.to_owned(),
-            muster_model::plan::DISK_THAW_FEATURE.to_owned(),
-            muster_model::plan::QUARANTINE_FEATURE.to_owned(),
-            muster_model::plan::KEPT_FILES_FEATURE.to_owned(),
-            ALLOW_LISTS_FEATURE.to_owned(),
-            muster_model::plan::PARTIAL_FAILURES_FEATURE.to_owned(),
-            muster_model::plan::TELEMETRY_FEATURE.to_owned(),
-            muster_model::host_mount::HOST_ACCESS_FEATURE.to_owned(),
-        ],
+        features: agent_features().into_iter().map(str::to_owned).collect(),
         ..HostFacts::default()
     })
 }

@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The agent feature that applies host mounts and a member's own egress.
 pub const HOST_ACCESS_FEATURE: &str = "host-access";
 
 /// A read-only, non-recursive mount of a host path.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HostMount {
     /// What is mounted.
     pub source: HostSource,
@@ -17,7 +18,7 @@ pub struct HostMount {
 }
 
 /// What a host mount shows.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HostSource {
     /// A directory or file that an admin granted.

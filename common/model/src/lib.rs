@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod ca;
+pub mod capabilities;
 pub mod compat;
 pub mod connection;
 pub mod host_mount;

@@ -29,6 +29,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::OnceLock;
 
 use ipnet::Ipv4Net;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -93,33 +94,10 @@ impl HostPlan {
         let for_copies = self.copies.receive.values().flat_map(|order| &order.images);
         self.members.iter().flat_map(|member| member.images.iter()).chain(for_copies)
     }
-
-    /// An agent feature that is needed to read this plan correctly and is not among `features`.
-    #[must_use]
-    pub fn unsupported_feature(&self, features: &[String]) -> Option<&'static str> {
-        let pins = self.members.iter().any(|member| member.rendered.content.is_some());
-        let options = self.members.iter().any(|member| !member.rendered.options.is_default());
-        let needed = [pins.then_some(crate::image::pin::PINS_FEATURE), options.then_some(OPTIONS_FEATURE)];
-        let host_access = self.members.iter().any(|member| member.rendered.options.needs_host_access());
-        let needed =
-            needed.into_iter().chain([host_access.then_some(crate::host_mount::HOST_ACCESS_FEATURE)]);
-        let allow_lists = self.network.rules.iter().any(|rule| rule.allow.is_some());
-        let allow_lists = allow_lists.then_some(crate::network::ALLOW_LISTS_FEATURE);
-        let needed = needed.flatten().chain(allow_lists);
-        let setup = self.members.iter().any(|member| member.rendered.has_setup()).then_some(SETUP_FEATURE);
-        let inherits = self.members.iter().any(|member| member.inherits.is_some());
-        let needed = needed.chain(inherits.then_some(QUARANTINE_FEATURE));
-        let restores = self.members.iter().any(|member| member.restores.is_some());
-        let needed = needed.chain(restores.then_some(KEPT_FILES_FEATURE));
-        let ledger = self.members.iter().any(|member| member.rendered.has_ledger()).then_some(LEDGER_FEATURE);
-        let idle = self.members.iter().any(|member| member.rendered.options.idle);
-        let needed = needed.chain(idle.then_some(COMMANDS_FEATURE));
-        needed.chain(setup).chain(ledger).find(|needed| !features.iter().any(|feature| feature == needed))
-    }
 }
 
 /// One member on this host.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct MemberPlan {
     pub slot: Slot,
     pub member: MemberId,
@@ -195,7 +173,7 @@ impl MemberPlan {
 }
 
 /// Whether a member must run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Run {
     Running,
@@ -204,7 +182,7 @@ pub enum Run {
 }
 
 /// A member's address in one network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Attachment {
     pub network: Name,
     /// The fixed address.
@@ -214,7 +192,7 @@ pub struct Attachment {
 /// A member's container, files, probes and actions, as rendered by its kind.
 ///
 /// Addresses of peers appear only in files that can be reloaded, so that replacing one member restarts no other.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct Rendered {
     /// The image, as Docker's `name:tag` or as the `name@recipe` of its `muster.image` label.
     pub image: String,
@@ -309,7 +287,7 @@ pub fn mark_of<T: Serialize>(value: &T) -> u64 {
 }
 
 /// User and group ids.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct UserIds {
     /// User id; 0 only where an application asks for it.
     pub uid: u32,
@@ -318,7 +296,7 @@ pub struct UserIds {
 }
 
 /// A rendered file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct FileSpec {
     /// Absolute path in the container.
     pub path: String,
@@ -331,7 +309,7 @@ pub struct FileSpec {
 }
 
 /// How a change to a file takes effect.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OnChange {
     /// The container is re-created.
@@ -343,7 +321,7 @@ pub enum OnChange {
 }
 
 /// A data directory, kept under the agent's root.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct VolumeSpec {
     pub name: Name,
     /// Absolute path in the container.
@@ -355,7 +333,7 @@ pub struct VolumeSpec {
 }
 
 /// A tmpfs mount.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct TmpfsSpec {
     /// Absolute path in the container.
     pub path: String,
@@ -364,7 +342,7 @@ pub struct TmpfsSpec {
 }
 
 /// Limits of a container.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Limits {
     /// Memory in bytes.
     pub memory_bytes: u64,
@@ -377,7 +355,7 @@ pub struct Limits {
 }
 
 /// How a container is stopped.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct StopSpec {
     /// Signal, for example `SIGTERM`. If it is empty, Docker uses the image's `STOPSIGNAL`, or else `SIGTERM`.
     pub signal: String,
@@ -386,7 +364,7 @@ pub struct StopSpec {
 }
 
 /// One port of a member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct PortSpec {
     pub port: u16,
     #[serde(default)]
@@ -401,11 +379,12 @@ pub struct PortSpec {
     pub only: Option<Name>,
     /// The only sources that may connect to the published port; empty to allow any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Vec<String>")]
     pub allow: Vec<Ipv4Net>,
 }
 
 /// A periodic health check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct ProbeSpec {
     /// Its name, unique in the member.
     pub name: String,
@@ -415,14 +394,14 @@ pub struct ProbeSpec {
 }
 
 /// A request with a timeout.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Probe {
     pub timeout_ms: u64,
     pub ask: Ask,
 }
 
 /// A precondition that the agent checks immediately before it acts.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct Guard {
     /// What the guard protects, for the message when it fails.
     pub name: String,
@@ -432,7 +411,7 @@ pub struct Guard {
 }
 
 /// A condition on a probe's response.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Predicate {
     /// The probe succeeded (HTTP 2xx, exit code 0, connected, a row).
@@ -462,7 +441,7 @@ pub enum Predicate {
 }
 
 /// A named action on a member.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct ActionSpec {
     /// Must pass immediately before the action.
     #[serde(default)]
@@ -472,7 +451,7 @@ pub struct ActionSpec {
 }
 
 /// What an action does.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Act {
     /// An HTTP request, which succeeds with a 2xx status.
@@ -507,7 +486,7 @@ pub enum Act {
 }
 
 /// What lets another member take over, once this member's container is confirmed to have stopped.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct ReleaseSpec {
     /// Passes if no acknowledged write can be lost. The agent then releases the role before it restarts the member;
     /// otherwise it restarts the member in place.

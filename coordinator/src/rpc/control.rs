@@ -150,13 +150,7 @@ impl Controls {
     async fn plan_request(&self, request: &pb::SpecRequest, read_only: bool) -> Result<Planned, Status> {
         let supplied = fields::supplied(&request.catalog)?;
         let read = |state: &State| {
-            let present = state.spec().map(AsRef::as_ref);
-            let upgrading = !state.pins_images();
-            let before_format_4 = state.format < muster_core::state::format::FORMAT_4;
-            let before_format_5 = state.format < muster_core::state::format::FORMAT_5;
-            let supplied = Some(&supplied);
-            let options =
-                Options { present, supplied, read_only, upgrading, before_format_4, before_format_5 };
+            let options = Options { supplied: Some(&supplied), read_only, ..Options::of(state) };
             validate_spec_with(&request.yaml, &options)
         };
         Ok(self.plan_of(read).await)

@@ -148,7 +148,7 @@ impl fmt::Display for ImageProblem {
 }
 
 /// An image in a host plan.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct PlannedImage {
     /// Its name in the spec.
     pub image: String,
@@ -168,7 +168,7 @@ impl PlannedImage {
 }
 
 /// A repository to pull from.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct PullSource {
     /// Registry and path.
     pub repository: String,
@@ -178,7 +178,7 @@ pub struct PullSource {
 }
 
 /// The images of one member. Empty for an agent without [`PINS_FEATURE`], which runs whatever the name stands for.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct MemberImages {
     /// What its container is created from.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::SetupAsk;
 
 /// The request of a probe. By default it goes to the member's first address.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ask {
     /// An HTTP request. Returns the status and body.
@@ -50,7 +51,7 @@ pub enum Ask {
 }
 
 /// An S3 request and its credentials.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct S3Ask {
     pub port: u16,
     /// The access key.
@@ -63,7 +64,7 @@ pub struct S3Ask {
 }
 
 /// The operation of an S3 request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum S3Operation {
     /// Writes an object through this server, reads it back, compares and deletes it.
@@ -100,7 +101,7 @@ pub enum S3Operation {
 }
 
 /// A user of an S3 server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct S3User {
     /// The access key.
     pub name: String,
@@ -116,7 +117,7 @@ pub const PROBE_HEADERS_FEATURE: &str = "probe-headers";
 pub const REDIRECT_PREFIX: &str = "muster-location: ";
 
 /// An HTTP request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct HttpAsk {
     /// `GET`, `POST`, ...
     pub method: String,
@@ -138,7 +139,7 @@ pub struct HttpAsk {
 }
 
 /// An SQL statement.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct SqlAsk {
     /// The protocol spoken.
     pub engine: SqlEngine,
@@ -151,14 +152,14 @@ pub struct SqlAsk {
 }
 
 /// SQL protocols.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SqlEngine {
     Postgres,
 }
 
 /// Redis commands, sent in order. A failure does not stop later commands, but fails the request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct RespAsk {
     pub port: u16,
     pub user: String,
@@ -169,7 +170,7 @@ pub struct RespAsk {
 }
 
 /// One command.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct RespCall {
     /// The key of the reply in the result.
     pub name: String,
@@ -183,7 +184,7 @@ pub struct RespCall {
 }
 
 /// The part of a reply to keep. The full reply to `INFO` exceeds what an agent reports.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RespKeep {
     /// The entire reply: a string, number or array.

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use ipnet::Ipv4Net;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{FileSpec, MemberPlan};
@@ -16,7 +17,7 @@ pub const LINKS_FEATURE: &str = "service-addresses";
 pub const VIRTUAL_ADDRESSES: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 64, 0), 18);
 
 /// A member's links. They are not part of its rendering, so they never re-create its container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Links {
     /// Files that are added to the rendered ones, or replace those of the same path.
@@ -36,7 +37,7 @@ impl Links {
 }
 
 /// The address behind one name of a service, and where TCP connections to it lead.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct VirtualAddress {
     /// `orders`, or `orders-read`.
     pub name: String,
@@ -57,7 +58,7 @@ pub struct VirtualAddress {
 }
 
 /// How an agent learns which server the proxies route to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Election {
     /// The port at which each proxy responds to `GET /primary` with that server's address and port.
     pub port: u16,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::host_mount::HostMount;
@@ -46,7 +47,7 @@ pub const ALLOWED_ULIMITS: [&str; 12] = [
 ];
 
 /// Deviations from the default container. Changing any of them re-creates the container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerOptions {
     /// Replaces the image's entrypoint, and with it the image's command. An empty list removes only the entrypoint.
@@ -123,7 +124,7 @@ impl ContainerOptions {
 }
 
 /// A user whose ids are defined by the image.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ImageUser {
     /// The image's `USER`, which is root if it has none.
@@ -133,7 +134,7 @@ pub enum ImageUser {
 }
 
 /// A resource limit; -1 is unlimited.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Ulimit {
     /// The soft limit.
     pub soft: i64,
@@ -142,7 +143,7 @@ pub struct Ulimit {
 }
 
 /// A mount of another member's volume.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct SharedVolume {
     /// The member that owns the volume.
     pub owner: MemberId,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -13,7 +14,7 @@ pub const LEDGER_FEATURE: &str = "setup-ledger";
 /// Steps that create or update objects. The answer is `id` if all of them succeeded.
 ///
 /// `${secret:NAME}` is replaced in the strings of `token.form`, `fields` and `create.body`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetupAsk {
     /// Identifies the spec that the steps were rendered from.
@@ -32,7 +33,7 @@ pub struct SetupAsk {
 }
 
 /// The record of what steps have created. The program stores it, so it is backed up and restored with those objects.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetupLedger {
     /// The step after which `path` exists.
@@ -50,7 +51,7 @@ pub struct SetupLedger {
 }
 
 /// How one type of object is revoked. The requests must be idempotent.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetupRevocation {
     /// Sent when its step has been removed.
@@ -61,7 +62,7 @@ pub struct SetupRevocation {
 }
 
 /// A request about a recorded object, whose values are saved as `1`, `2` and so on. 404 counts as success.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetupRequest {
     /// The method. `PUT` sends the object at `path` with `body` merged in.
@@ -72,7 +73,7 @@ pub struct SetupRequest {
 }
 
 /// The methods that revoke or restore an object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum SetupRequestMethod {
     /// `POST`
@@ -84,7 +85,7 @@ pub enum SetupRequestMethod {
 }
 
 /// An OAuth 2.0 token request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetupToken {
     /// The token endpoint.
@@ -94,7 +95,7 @@ pub struct SetupToken {
 }
 
 /// One object. In every path, `{NAME}` stands for the `id` of the object that a step has saved under that name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetupStep {
     /// The object as error messages call it, such as `client web`.
@@ -125,7 +126,7 @@ pub struct SetupStep {
 }
 
 /// The request that creates an object.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetupCreate {
     #[serde(default)]
@@ -137,7 +138,7 @@ pub struct SetupCreate {
 }
 
 /// The methods that create an object.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum SetupMethod {
     /// `POST`

@@ -1,5 +1,6 @@
 //! When an agent restarts a container that runs but does not work.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Predicate, StopSpec};
@@ -8,7 +9,7 @@ use super::{Predicate, StopSpec};
 pub const PARTIAL_FAILURES_FEATURE: &str = "partial-failures";
 
 /// A member's watchdog. It is not part of the rendering, so it never re-creates a container.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, JsonSchema, Serialize, Deserialize)]
 pub struct Watchdog {
     /// Probes, each with the answer of a responsive member. The member is suspect while one of them differs.
     pub probes: Vec<(String, Predicate)>,
@@ -21,7 +22,7 @@ pub struct Watchdog {
 }
 
 /// A member is hung if one of its processes is suspended, or if it is idle and its server ignores new connections.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Hung {
     /// The server's port.
     pub port: u16,
@@ -31,7 +32,7 @@ pub struct Hung {
 
 /// The limit for a failing probe. It applies only while the agent is connected to a coordinator, which withdraws it if
 /// the member depends on a service that is down.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
 pub struct Unready {
     /// How long the probe must fail.
     pub after_ms: u64,

@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
+use muster_model::capabilities::ENTRY_POINTS;
 use muster_model::ids::{HostId, Name};
-use muster_model::plan::ENTRY_FEATURE;
 use muster_model::spec::Span;
 use muster_model::view::{EntryView, PlanSection, PlanView};
 use muster_spec::Places;
@@ -54,7 +54,7 @@ fn uncovered_names(point: &EntryPoint<'_>) -> Option<String> {
 fn floating_conflict(state: &State, point: &EntryPoint<'_>) -> Option<(String, &'static str)> {
     let address = point.floating()?.address;
     let mut hosts = point.members().filter_map(|row| state.hosts.get(&row.host));
-    if let Some(old) = hosts.find(|host| host.is_up() && !host.facts.supports(ENTRY_FEATURE)) {
+    if let Some(old) = hosts.find(|host| host.is_up() && !ENTRY_POINTS.is_supported_by(&host.facts)) {
         return Some((
             format!("a floating address needs a newer agent on host {}", old.name),
             "run `muster upgrade`",

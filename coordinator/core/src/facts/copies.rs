@@ -1,7 +1,8 @@
 //! Which members move together with their volumes, and what their copies mean for other members (ADR 50).
 
+use muster_model::capabilities::STANDBY;
 use muster_model::ids::{HostId, MemberId, Name};
-use muster_model::plan::{COPIES_FEATURE, CopyStage};
+use muster_model::plan::CopyStage;
 use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 
@@ -149,14 +150,14 @@ impl<'a> Group<'a> {
 /// Whether a host is up and can take part in copies.
 #[must_use]
 pub fn is_usable(state: &State, host: &HostId) -> bool {
-    state.hosts.get(host).is_some_and(|host| host.is_up() && host.facts.supports(COPIES_FEATURE))
+    state.hosts.get(host).is_some_and(|host| host.is_up() && STANDBY.is_supported_by(&host.facts))
 }
 
 /// Whether this is an app's member with volumes that can move.
 #[must_use]
 pub fn is_owner(state: &State, member: &Member) -> bool {
     member.rendering.as_ref().is_some_and(|it| !it.rendered.volumes.is_empty())
-        && state.hosts.get(&member.host).is_some_and(|host| host.facts.supports(COPIES_FEATURE))
+        && state.hosts.get(&member.host).is_some_and(|host| STANDBY.is_supported_by(&host.facts))
         && state.services.get(&member.slot.service).is_some_and(|service| {
             let policy = policy_of(service);
             let is_written = service.parent.is_none() && service.internal.is_none();

@@ -2,6 +2,7 @@
 
 pub mod backends;
 pub mod backups;
+pub mod capabilities;
 pub mod clones;
 pub mod copies;
 pub mod drill;

@@ -1,18 +1,18 @@
 //! How often a standby is really updated, and when its lease can cut the app off (ADR 50).
 
+use muster_model::capabilities::FREQUENT_COPIES;
 use muster_model::ids::{HostId, Name};
-use muster_model::plan::{CopySchedule, PATCHES_FEATURE};
+use muster_model::plan::CopySchedule;
 use muster_model::spec::Span;
 
 use super::copies::{Group, is_usable};
 use super::policy_of;
-use crate::state::format::FORMAT_5;
 use crate::state::{Member, State};
 
-/// Whether a host's plan may use [`PATCHES_FEATURE`].
+/// Whether a host's plan may use [`FREQUENT_COPIES`].
 #[must_use]
 pub fn takes_patches(state: &State, host: &HostId) -> bool {
-    state.format >= FORMAT_5 && state.hosts.get(host).is_some_and(|host| host.facts.supports(PATCHES_FEATURE))
+    state.hosts.get(host).is_some_and(|host| FREQUENT_COPIES.is_available(state.format, &host.facts))
 }
 
 /// Whether that holds for a member's host, and for its copy's.

@@ -1,9 +1,10 @@
 //! Finds hosts whose agent cannot run a member. Such an agent would get no host plan at all, for any of its members.
 
-use muster_model::host_mount::HOST_ACCESS_FEATURE;
-use muster_model::network::ALLOW_LISTS_FEATURE;
-use muster_model::plan::OPTIONS_FEATURE;
+use muster_model::capabilities::{Agent, TABLE};
+use muster_model::spec::ServiceSpec;
+use serde_json::json;
 
+use crate::facts::capabilities::fields_of;
 use crate::state::{Host, Member};
 
 /// Whether the host's agent has reported, and does not have this feature.
@@ -16,12 +17,17 @@ pub fn lacks(host: &Host, feature: &str) -> bool {
 #[must_use]
 pub fn is_too_old(host: &Host, member: &Member) -> bool {
     member.rendering.iter().chain(&member.pending).any(|rendering| {
-        let has_options = !rendering.rendered.options.is_default();
-        let has_allow_list = rendering.rendered.ports.iter().any(|port| !port.allow.is_empty());
-        (rendering.rendered.has_setup() && lacks(host, muster_model::plan::SETUP_FEATURE))
-            || (rendering.rendered.has_ledger() && lacks(host, muster_model::plan::LEDGER_FEATURE))
-            || (rendering.rendered.options.needs_host_access() && lacks(host, HOST_ACCESS_FEATURE))
-            || (has_options && lacks(host, OPTIONS_FEATURE))
-            || (has_allow_list && lacks(host, ALLOW_LISTS_FEATURE))
+        TABLE.iter().any(|row| {
+            matches!(row.agent, Agent::Required(feature, needs) if needs(&rendering.rendered) && lacks(host, feature))
+        })
     })
+}
+
+/// Whether the service has a field, neither `false` nor empty, that needs a feature that the host's agent lacks.
+#[must_use]
+pub fn ignores_a_field(host: &Host, service: &ServiceSpec) -> bool {
+    let rows =
+        TABLE.iter().filter(|row| matches!(row.agent, Agent::Required(feature, _) if lacks(host, feature)));
+    rows.flat_map(|row| fields_of(row, service))
+        .any(|(_, value)| ![json!(false), json!([]), json!({})].contains(&value))
 }

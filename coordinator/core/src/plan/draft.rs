@@ -7,6 +7,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use muster_model::backup::Assignment;
+use muster_model::capabilities::PROBE_HEADERS;
 use muster_model::ids::{MemberId, Name, Revision};
 use muster_model::plan::{Ask, Attachment, Guard, OnChange, PROBE_HEADERS_FEATURE, Rendered, hash_of};
 use muster_model::spec::{BackupSpec, Detection, NetworkSpec, ServiceSpec};
@@ -196,8 +197,7 @@ impl<'a> Source<'a> {
             is_backup(self.spec).then(|| super::backup::assignment(self.state, self.service, me.slot));
         let stored = member.rendering.as_ref().map(|it| (it.revision, Arc::clone(&it.rendered)));
         let sends_headers = self.kind.policy(self.spec).probe_headers
-            && self.state.format >= FORMAT_4
-            && self.state.hosts.get(&member.host)?.facts.supports(PROBE_HEADERS_FEATURE);
+            && PROBE_HEADERS.is_available(self.state.format, &self.state.hosts.get(&member.host)?.facts);
         Some(Draft {
             source: self,
             me,

@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
 
+use muster_model::capabilities::{ENTRY_POINTS, GATEWAY_IPV6};
 use muster_model::ids::{HostId, MemberId};
-use muster_model::plan::{ENTRY_FEATURE, FloatingAddress, FloatingRole, GatewayPort, IPV6_FEATURE};
+use muster_model::plan::{FloatingAddress, FloatingRole, GatewayPort};
 use muster_model::spec::Egress;
 
 use crate::facts::backends::may_receive;
 use crate::facts::entry::EntryPoint;
 use crate::facts::policy_of;
 use crate::kinds::gateway::entry::FloatingProvider;
-use crate::state::format::FORMAT_4;
 use crate::state::{Member, State};
 
 fn is_supported(state: &State, host: &HostId) -> bool {
-    state.format >= FORMAT_4 && state.hosts.get(host).is_some_and(|host| host.facts.supports(ENTRY_FEATURE))
+    state.hosts.get(host).is_some_and(|host| ENTRY_POINTS.is_available(state.format, &host.facts))
 }
 
 /// The floating addresses of the gateways among a host's members.
@@ -104,7 +104,7 @@ impl<'a> Gateways<'a> {
                     });
                 let local = point.public_address(host).zip(own.map(|(_, target)| target));
                 let has_ipv6 = point.settings.ipv6
-                    && self.state.hosts.get(host).is_some_and(|it| it.facts.supports(IPV6_FEATURE));
+                    && self.state.hosts.get(host).is_some_and(|it| GATEWAY_IPV6.is_supported_by(&it.facts));
                 let ipv6 = own.filter(|_| has_ipv6).map(|(member, target)| (member, target.port()));
                 ports.push(GatewayPort {
                     port,

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use muster_model::capabilities::ENTRY_POINTS;
 use muster_model::ids::{HostId, Name};
-use muster_model::plan::{ENTRY_FEATURE, FLOATING_ADDRESS_FAILED};
+use muster_model::plan::FLOATING_ADDRESS_FAILED;
 use muster_model::time::{Millis, Timestamp};
 
 use super::operations::step::Turn;
@@ -39,7 +40,7 @@ fn condition(state: &State, point: &EntryPoint<'_>, member: &Member) -> Conditio
     let Some(host) = state.hosts.get(&member.host) else { return Condition::Absent };
     let is_capable = match point.floating() {
         Some(_) => {
-            host.facts.supports(ENTRY_FEATURE)
+            ENTRY_POINTS.is_supported_by(&host.facts)
                 && host.conditions.iter().all(|it| it.code != FLOATING_ADDRESS_FAILED)
         }
         None => point.public_address(&member.host).is_some(),

@@ -14,7 +14,7 @@ use crate::kind::Configurable;
 use crate::kinds::catalog::library;
 use crate::kinds::kind;
 use crate::model::roles;
-use crate::placement::agents::{is_too_old, lacks};
+use crate::placement::agents::{ignores_a_field, is_too_old, lacks};
 use crate::placement::shared_volumes::separated;
 use crate::state::State;
 
@@ -85,7 +85,7 @@ fn shared_volumes(state: &State, after: &State, name: &Name, places: &Places, vi
     }
 }
 
-/// An agent of 0.1 would get no host plan at all while one of its members has container options or an allow-list.
+/// Refuses settings for which an agent lacks a required feature. It would ignore them, or get no host plan at all.
 fn old_agents(after: &State, name: &Name, places: &Places, view: &mut PlanView) {
     let members = after.family(name).flat_map(|(name, _)| after.members_of(name).into_values());
     let row = after.services.get(name);
@@ -93,16 +93,14 @@ fn old_agents(after: &State, name: &Name, places: &Places, view: &mut PlanView) 
         .and_then(|row| Some(kind_of(row)?.configurable()?.requires(&row.spec)))
         .is_some_and(|it| !it.is_empty());
     let old = members.filter_map(|(_, member)| {
+        let spec = &after.services.get(&member.slot.service)?.spec;
         // `${uses:db.host}` and `.port` name an address that only a newer agent provides.
-        after
-            .hosts
-            .get(&member.host)
-            .filter(|host| is_too_old(host, member) || (refers && lacks(host, LINKS_FEATURE)))
+        after.hosts.get(&member.host).filter(|host| {
+            is_too_old(host, member) || ignores_a_field(host, spec) || (refers && lacks(host, LINKS_FEATURE))
+        })
     });
-    let needed = |host| if lacks(host, LINKS_FEATURE) { "0.2.0" } else { "0.3.0" };
-    for (host, version) in old.map(|host| (&host.name, needed(host))).collect::<BTreeSet<_>>() {
-        let message =
-            format!("the settings of `{name}` need an agent of Muster {version} or later on host {host}");
+    for host in old.map(|host| &host.name).collect::<BTreeSet<_>>() {
+        let message = format!("the settings of `{name}` need a newer agent on host {host}");
         let help = "upgrade that host first; `muster upgrade` lists the steps";
         view.refusals.push(places.diagnostic(&format!("services.{name}"), message, help));
     }

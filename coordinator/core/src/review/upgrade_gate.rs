@@ -1,20 +1,20 @@
 //! Refuses what a coordinator of 0.1 would misread, until the state is in format 3.
 //!
-//! A service's settings are stored as written, and 0.1 silently takes the default for one that it cannot parse. So this
-//! module describes the settings of 0.1, and must not follow later changes to the kinds.
+//! A service's settings are stored as written, and 0.1 silently takes the default for one that it cannot parse. [`BASE`]
+//! lists its fields. This module describes their values, and must not follow later changes to the kinds.
 
 use std::sync::LazyLock;
 
+use muster_model::capabilities::{BASE, Capability, PLATFORM, SERVICE, TABLE};
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Diagnostic;
 use muster_spec::Places;
 use serde_json::{Value, json};
 
 use crate::state::State;
+use crate::state::format::PINS_FORMAT;
 
-const KINDS: [&str; 6] = ["app", "mariadb", "nats", "postgres", "redis", "s3"];
-
-/// Every setting of an app in 0.1. A value stands for its JSON type, and `null` for any value.
+/// The values of an app in 0.1. Each stands for its JSON type, and `null` for any value.
 static APP: LazyLock<Value> = LazyLock::new(|| {
     json!({
         "image": "", "command": [""], "env": null, "networks": [""], "replicas": 0, "user": "UID",
@@ -30,28 +30,16 @@ static APP: LazyLock<Value> = LazyLock::new(|| {
     })
 });
 
-/// The settings of the other kinds in 0.1. For a list of mappings, `KEY.FIELD` names each field.
-const ENGINES: [(&str, &str); 5] = [
-    ("mariadb", "databases.name databases.owner gcache members mode parameters proxy_image router tls"),
-    ("nats", "members storage"),
-    (
-        "postgres",
-        "databases.name databases.owner etcd_image extensions.database extensions.name members mode parameters \
-         proxy_image synchronous synchronous_strict tls",
-    ),
-    ("redis", "eviction flavour maxmemory min_replicas mode node_timeout proxy_image replicas shards tls"),
-    (
-        "s3",
-        "buckets.name buckets.versioning console_network drives hosts mode parity policies.document policies.name \
-         proxies proxy_image tls users.access users.buckets users.policy",
-    ),
-];
-const EVERY_ENGINE: &str = "image metrics metrics_image metrics_network network users.name";
 /// The PostgreSQL extensions of 0.1, which ignores any other.
 const EXTENSIONS: &str = "amcheck bloom btree_gin btree_gist citext cube dblink dict_int dict_xsyn earthdistance \
     fuzzystrmatch hstore insert_username intagg intarray isn lo ltree moddatetime pg_buffercache pg_freespacemap \
     pg_prewarm pg_stat_statements pg_trgm pg_visibility pgcrypto pgrowlocks pgstattuple postgres_fdw seg tablefunc tcn \
     tsm_system_rows tsm_system_time unaccent uuid-ossp xml2";
+
+/// The capabilities that came with format 3.
+fn rows() -> impl Iterator<Item = &'static Capability> {
+    TABLE.iter().filter(|row| row.format == PINS_FORMAT)
+}
 
 /// One refusal for each part of the spec that needs 0.2.
 pub fn refusals(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diagnostic> {
@@ -67,16 +55,11 @@ pub fn refusals(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diag
     if spec.backup.is_some() {
         return vec![refuse(("backup".to_owned(), "`backup`".to_owned()))];
     }
-    let top = [
-        ("images", !spec.images.is_empty()),
-        ("secrets", !spec.secrets.is_empty()),
-        ("host_mounts", !spec.host_mounts.is_empty()),
-        ("catalog", !spec.catalog.is_empty()),
-        ("sized_for", spec.sized_for.is_some()),
-        ("drills", !spec.drills.is_empty()),
-    ];
-    let top =
-        top.into_iter().filter(|(_, written)| *written).map(|(key, _)| (key.to_owned(), format!("`{key}`")));
+    let written = json!(spec);
+    let mut top = Vec::from_iter(rows().flat_map(|row| row.find(PLATFORM, &written)).map(|(path, _)| path));
+    top.retain(|path| !path.contains('.'));
+    top.dedup();
+    let top = top.into_iter().map(|key| (key.clone(), format!("`{key}`")));
     let services = spec
         .services
         .iter()
@@ -90,27 +73,20 @@ pub fn refusals(state: &State, spec: &PlatformSpec, places: &Places) -> Vec<Diag
 
 /// The path of the first setting that 0.1 would misread.
 fn first_new(service: &ServiceSpec) -> Option<String> {
-    if !KINDS.contains(&service.kind.as_str()) {
+    let (known, written) = (BASE.paths(service.kind.as_str()), json!(service));
+    if known.is_empty() {
         return Some("kind".to_owned());
     }
-    if !service.routes.is_empty() {
-        return Some("routes".to_owned());
+    if let Some((path, _)) = rows().flat_map(|row| row.find(SERVICE, &written)).next() {
+        return Some(path);
     }
-    if service.place.encrypted {
-        return Some("place.encrypted".to_owned());
-    }
-    if service.backup.is_some() {
-        return Some("backup".to_owned());
-    }
-    if service.update.drain.is_some() {
-        return Some("update.drain".to_owned());
-    }
+    let known = [known, BASE.paths(SERVICE)].concat();
     let is_app = service.kind.as_str() == "app";
     service.settings.iter().find_map(|(key, value)| {
         let is_old = match key.as_str() {
             "env" | "files" if has_reference(service, value) => false,
-            _ if is_app => APP.get(key).is_some_and(|shape| fits(value, shape)),
-            _ if !was_known(service.kind.as_str(), key, value) => false,
+            _ if is_app => known.contains(key) && APP.get(key).is_some_and(|shape| fits(value, shape)),
+            _ if !was_known(&known, key, value) => false,
             "extensions" => value
                 .as_array()
                 .into_iter()
@@ -131,16 +107,13 @@ fn first_new(service: &ServiceSpec) -> Option<String> {
     })
 }
 
-/// Whether 0.1 has this setting of an engine, and every field of its entries.
-fn was_known(kind: &str, key: &str, value: &Value) -> bool {
-    let own = ENGINES.iter().filter(|(name, _)| *name == kind).flat_map(|(_, paths)| paths.split(' '));
-    let paths: Vec<&str> = own.chain(EVERY_ENGINE.split(' ')).collect();
-    let fields: Vec<&str> =
-        paths.iter().filter_map(|path| path.strip_prefix(key)?.strip_prefix('.')).collect();
+/// Whether an engine's setting is among the `known` paths, and its entries are mappings of such fields.
+fn was_known(known: &[String], key: &str, value: &Value) -> bool {
+    let is_known = |path: &str| known.iter().any(|known| known == path);
     let is_old = |entry: &Value| {
-        entry.as_object().is_some_and(|entry| entry.keys().all(|field| fields.contains(&field.as_str())))
+        entry.as_object().is_some_and(|entry| entry.keys().all(|field| is_known(&format!("{key}.{field}"))))
     };
-    paths.contains(&key) || !fields.is_empty() && value.as_array().is_some_and(|all| all.iter().all(is_old))
+    is_known(key) && value.as_array().into_iter().flatten().all(is_old)
 }
 
 /// `${uses:NAME...}` is literal text unless NAME is listed in `uses`.

@@ -7,16 +7,15 @@ use serde_json::Value;
 use crate::kind::defaults::{self, Defaults};
 use crate::kind::engine_version::{self, Versions};
 use crate::kinds::kind;
+use crate::state::format::{FORMAT_4, PINS_FORMAT};
 
 /// Where the values come from that a spec leaves out.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pins<'a> {
     /// The stored spec. Its services keep their values.
     pub present: Option<&'a PlatformSpec>,
-    /// A coordinator of 0.1 may still read the spec, so new services are created as 0.1 would.
-    pub upgrading: bool,
-    /// A coordinator of 0.2 may still read the spec, so kinds add no settings of their own.
-    pub before_format_4: bool,
+    /// The state format. Before 3, new services are created as 0.1 would. Before 4, kinds add no settings of their own.
+    pub format: u32,
     /// The backup containers do not keep their images.
     pub upgrade_backups: bool,
 }
@@ -43,7 +42,7 @@ impl Pins<'_> {
             spec.settings.insert(engine_version::KEY.to_owned(), version.into());
         }
         if let Some(kind) = kind(spec.kind.as_str()).and_then(|kind| kind.configurable())
-            && !self.before_format_4
+            && self.format >= FORMAT_4
         {
             kind.complete(spec, present);
         }
@@ -53,7 +52,7 @@ impl Pins<'_> {
         }
         let generation = match present {
             Some(present) => present.settings.get(defaults::KEY).cloned(),
-            None if self.upgrading => None,
+            None if self.format < PINS_FORMAT => None,
             None => newer_defaults(spec).map(|_| Value::from(Defaults::NEWEST.number())),
         };
         if let Some(generation) = generation {
@@ -87,7 +86,7 @@ impl Pins<'_> {
             return None;
         }
         let Some(present) = present.filter(|present| versions_of(present) == Some(versions)) else {
-            return (!self.upgrading && spec.image().is_none()).then_some(versions.default);
+            return (self.format >= PINS_FORMAT && spec.image().is_none()).then_some(versions.default);
         };
         let kept = match present.settings.get(engine_version::KEY) {
             Some(stored) => versions.named(stored),

@@ -4,6 +4,7 @@ pub mod claims;
 pub(crate) mod corrections;
 pub(crate) mod drills;
 pub(crate) mod engine_pins;
+mod format_gate;
 pub(crate) mod newer_settings;
 pub(crate) mod phases;
 pub mod schema;

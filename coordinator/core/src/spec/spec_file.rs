@@ -4,40 +4,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use muster_model::ids::Name;
-use muster_model::plan::CopySchedule;
-use muster_model::spec::{PlatformSpec, ServiceSpec};
+use muster_model::spec::PlatformSpec;
 use muster_model::view::Diagnostic;
 use muster_spec::catalog::{self, Supplied};
 use muster_spec::{DIAGNOSTICS_MAX, Parsed, Places};
 use serde_json::Value;
 
-use crate::kind::{Problem, activity, clone, engine_version};
+use crate::kind::{Problem, engine_version};
 use crate::kinds;
 use crate::kinds::catalog::library::{self, Library};
 use crate::kinds::catalog::{Written, manifest_problem};
 use crate::model::program;
 use crate::spec::engine_pins::Pins;
-use crate::spec::{corrections, newer_settings};
+use crate::spec::{corrections, format_gate, newer_settings};
 use crate::spec::{phases, wiring};
+use crate::state::State;
+use crate::state::format::{BASE_FORMAT, FORMAT_4, FORMAT_5, STATE_FORMAT};
 
 static SCHEMAS: LazyLock<BTreeMap<&str, Arc<Value>>> = LazyLock::new(|| {
     let written = kinds::ALL.iter().filter(|kind| kind.name() != program::KIND);
     written.filter_map(|kind| Some((kind.name(), Arc::new(kind.configurable()?.schema())))).collect()
 });
 
-/// Settings of built-in kinds that 0.2 does not know.
-const SETTINGS_OF_FORMAT_4: [&str; 7] = [
-    "standby",
-    "entry",
-    "build",
-    "probe.http.host",
-    "probe.http.scheme",
-    "probe.http.from_route",
-    "pool.ignore_parameters",
-];
-
 /// What a spec is read with, besides its text.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Options<'a> {
     /// The spec that it would replace. Its catalog services keep their manifests.
     pub present: Option<&'a PlatformSpec>,
@@ -45,12 +35,22 @@ pub struct Options<'a> {
     pub supplied: Option<&'a Supplied>,
     /// The caller cannot apply, and may supply only manifests that are in use.
     pub read_only: bool,
-    /// The state is not in format 3 yet, so new services get the versions and the defaults of 0.1.
-    pub upgrading: bool,
-    /// The state is not in format 4 yet, so no setting is added that a coordinator of 0.2 does not know.
-    pub before_format_4: bool,
-    /// The same for format 5 and a coordinator of 0.3.
-    pub before_format_5: bool,
+    /// The platform's state format. A field that needs a newer one is refused, and is not added as a default.
+    pub format: u32,
+}
+
+impl<'a> Options<'a> {
+    /// For a change to the spec of this state.
+    #[must_use]
+    pub fn of(state: &'a State) -> Self {
+        Self { present: state.spec().map(AsRef::as_ref), format: state.format, ..Self::default() }
+    }
+}
+
+impl Default for Options<'_> {
+    fn default() -> Self {
+        Self { present: None, supplied: None, read_only: false, format: STATE_FORMAT }
+    }
 }
 
 /// [`parse_with`] for a new platform and the built-in manifests.
@@ -97,8 +97,8 @@ pub(crate) fn read(
         return Err(found);
     }
     let upgrade_backups = options.supplied.is_some_and(|supplied| supplied.upgrade_backups);
-    let Options { present, upgrading, before_format_4, .. } = *options;
-    let pins = Pins { present, upgrading, before_format_4, upgrade_backups };
+    let Options { present, format, .. } = *options;
+    let pins = Pins { present, format, upgrade_backups };
     let expand =
         |parsed| wiring::expand(parsed, &library, &|name, kind| schema_of(&library, name, kind), pins);
     if let Some(phase) = options.supplied.and_then(|supplied| supplied.phase) {
@@ -108,74 +108,20 @@ pub(crate) fn read(
         parsed.places.deferred = Some(deferred);
     }
     let mut expanded = expand(parsed)?;
-    if !options.before_format_4 {
+    if format >= FORMAT_4 {
         kinds::gateway::cookie_filter::wire(&mut expanded.spec);
     }
     let upgrade_members = options.supplied.is_some_and(|supplied| supplied.upgrade_members);
-    if upgrade_members && options.before_format_4 {
+    if upgrade_members && format < FORMAT_4 {
         let message = "`--upgrade-members` requires that all coordinators run this version";
         return Err(vec![expanded.places.diagnostic("services", message, "run `muster upgrade` first")]);
     }
-    let services = expanded.spec.services.iter();
-    let mut fields = services
-        .filter_map(|(name, service)| Some(format!("services.{name}.{}", field_of_format_4(service)?)))
-        .chain((!expanded.spec.notify.is_empty()).then(|| "notify".to_owned()));
-    if let Some(path) = fields.next().filter(|_| options.before_format_4) {
-        let message = "requires that all coordinators run this version";
-        return Err(vec![expanded.places.diagnostic(&path, message, "run `muster upgrade` first")]);
-    }
-    if !options.before_format_5 {
+    format_gate::check(&expanded, format)?;
+    if format >= FORMAT_5 {
         newer_settings::complete(&mut expanded.spec, options.present.filter(|_| !upgrade_members));
-    } else if let Some((name, (field, what))) =
-        expanded.spec.services.iter().find_map(|(name, it)| Some((name, field_of_format_5(it)?)))
-    {
-        let (path, message) = (
-            format!("services.{name}.{field}"),
-            format!("{what} requires that all coordinators run this version"),
-        );
-        return Err(vec![expanded.places.diagnostic(&path, message, "run `muster upgrade` first")]);
     }
     corrections::complete(&mut expanded.spec, options.present, upgrade_members);
     crate::spec::drills::complete(expanded)
-}
-
-/// A field that a coordinator of 0.3 would misread, and what is new about it.
-fn field_of_format_5(service: &ServiceSpec) -> Option<(&'static str, &'static str)> {
-    let interval = has_short_interval(service).then_some(("standby.every", "less than 10s"));
-    let ipv6 = service.settings.contains_key("ipv6") && kinds::gateway::routes::is_gateway(service);
-    let is_set = |key: &&str| service.settings.contains_key(*key) && wiring::is_engine(service);
-    let of_database = [activity::KEY, clone::KEY, "egress"].into_iter().find(is_set);
-    interval
-        .or_else(|| of_database.map(|key| (key, "this setting")))
-        .or_else(|| ipv6.then_some(("ipv6", "IPv6")))
-        .or_else(|| service.update.strategy.map(|_| ("update.strategy", "a strategy")))
-}
-
-fn has_short_interval(service: &ServiceSpec) -> bool {
-    let kind = kinds::kind(service.kind.as_str()).filter(|_| service.settings.contains_key("standby"));
-    kind.and_then(|kind| kind.policy(service).standby)
-        .is_some_and(|it| it.schedule.every < CopySchedule::SLOW)
-}
-
-/// A field that a coordinator of 0.2 would misread.
-fn field_of_format_4(service: &ServiceSpec) -> Option<&'static str> {
-    let has_new_route =
-        service.routes.iter().any(|route| route.sticky || route.compress || route.redirect.is_some());
-    let setting = |path: &str| {
-        let mut keys = path.split('.');
-        let first = service.settings.get(keys.next()?)?;
-        keys.try_fold(first, |value, key| value.get(key))
-    };
-    let has_new_signal =
-        setting("stop.signal").is_some_and(|signal| signal == "SIGUSR2" || signal == "SIGWINCH");
-    [
-        (service.auto_repair.is_some(), "auto_repair"),
-        (has_new_route, "routes"),
-        (has_new_signal, "stop.signal"),
-    ]
-    .into_iter()
-    .chain(SETTINGS_OF_FORMAT_4.map(|path| (setting(path).is_some(), path)))
-    .find_map(|(is_used, path)| is_used.then_some(path))
 }
 
 fn schema_of(library: &Library<'_>, service: &str, kind: &str) -> Option<Arc<Value>> {
@@ -233,13 +179,8 @@ pub fn with_setting(
                 if key == "image" {
                     // The version follows the new tag, or stays if the tag names none.
                     service.settings.remove(engine_version::KEY);
-                    Pins {
-                        present: Some(present),
-                        upgrading: true,
-                        before_format_4: true,
-                        upgrade_backups: false,
-                    }
-                    .complete(name, service);
+                    Pins { present: Some(present), format: BASE_FORMAT, upgrade_backups: false }
+                        .complete(name, service);
                 }
                 wiring::canonicalize(service);
             }

@@ -10,6 +10,7 @@ use muster_spec::{DIAGNOSTICS_MAX, Parsed, Places, nearest};
 use crate::kind::Child;
 use crate::kinds;
 use crate::placement::ports;
+use crate::spec::format_gate;
 use crate::spec::spec_file::{self, Options};
 
 /// Parses and validates a spec file. Returns the spec with the source positions of its fields.
@@ -25,14 +26,19 @@ pub fn validate_spec(yaml: &str) -> Result<Parsed, Vec<Diagnostic>> {
 /// # Errors
 /// At least one diagnostic.
 pub fn validate_spec_with(yaml: &str, options: &Options<'_>) -> Result<Parsed, Vec<Diagnostic>> {
-    check(spec_file::parse_with(yaml, options)?, options)
+    check_services(spec_file::parse_with(yaml, options)?, options)
 }
 
 /// Validates a spec that is already in its stored form.
 ///
 /// # Errors
 /// At least one diagnostic.
-pub fn check(Parsed { spec, places }: Parsed, options: &Options<'_>) -> Result<Parsed, Vec<Diagnostic>> {
+pub fn check(parsed: Parsed, options: &Options<'_>) -> Result<Parsed, Vec<Diagnostic>> {
+    format_gate::check(&parsed, options.format)?;
+    check_services(parsed, options)
+}
+
+fn check_services(Parsed { spec, places }: Parsed, options: &Options<'_>) -> Result<Parsed, Vec<Diagnostic>> {
     let mut found = Vec::new();
     for (name, service) in &spec.services {
         // Stop early: spelling suggestions are expensive, and a file can have thousands of errors.

@@ -83,22 +83,22 @@ fn a_probe_gets_its_headers_when_its_agent_is_upgraded() {
 
 #[test]
 fn no_setting_is_stored_that_a_coordinator_of_0_2_would_reject() {
-    let parse = |settings: &str, before_format_4| {
+    let parse = |settings: &str, format| {
         let yaml = format!(
             "muster: 1\nplatform: demo\nservices:\n  web: {{ kind: app, image: web:1, routes: [{{ host: a.test, port: 80 }}], {settings} }}\n"
         );
-        let parsed =
-            spec_file::parse_with(&yaml, &spec_file::Options { before_format_4, ..Default::default() });
+        let parsed = spec_file::parse_with(&yaml, &spec_file::Options { format, ..Default::default() });
         parsed.map(|parsed| json!(parsed.spec).to_string()).map_err(|mut found| found.remove(0).path)
     };
-    let stores_default = |old| parse("probe: { http: { port: 80 } }", old).unwrap().contains("from_route");
-    assert_eq!([true, false].map(stores_default), [false, true]);
+    let stores_default =
+        |format| parse("probe: { http: { port: 80 } }", format).unwrap().contains("from_route");
+    assert_eq!([3, 4].map(stores_default), [false, true]);
     for (settings, path) in [
         ("probe: { http: { port: 80, host: a.test } }", "services.web.probe.http.host"),
         ("stop: { signal: SIGWINCH }", "services.web.stop.signal"),
     ] {
-        assert_eq!(parse(settings, true).unwrap_err(), path);
-        assert!(parse(settings, false).is_ok());
+        assert_eq!(parse(settings, 3).unwrap_err(), path);
+        assert!(parse(settings, 4).is_ok());
     }
 }
 

@@ -272,7 +272,7 @@ fn a_published_port_is_refused_on_an_agent_of_0_1() {
     let publish = json!({ "port": 6000, "allow": ["192.0.2.0/24"] });
     let cache = json!({ "kind": "redis", "mode": "single", "tls": "required", "publish": publish });
     let refusals = plan_of(&world, &spec(json!({ "cache": cache }))).refusals;
-    assert!(refusals.iter().any(|one| one.message.contains("need an agent of Muster 0.2.0")), "{refusals:?}");
+    assert!(refusals.iter().any(|one| one.message.contains("need a newer agent on host")), "{refusals:?}");
 }
 
 #[test]

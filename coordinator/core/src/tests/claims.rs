@@ -43,7 +43,7 @@ pub fn apply_file(world: &mut World, yaml: &str) {
 }
 
 pub fn plan_of(world: &World, yaml: &str) -> PlanView {
-    let options = spec_file::Options { upgrading: !world.state.pins_images(), ..Default::default() };
+    let options = spec_file::Options { format: world.state.format, ..Default::default() };
     let Parsed { spec, places } = spec_file::parse_with(yaml, &options).unwrap();
     dry_run::plan(&world.state, &Arc::new(spec), &places, world.now, &[])
 }

@@ -212,10 +212,7 @@ fn corrections_are_stored_only_by_the_flag_and_in_format_4() {
         |settings, options| spec_file::parse_with(&yaml(settings), &options).unwrap_err().remove(0).path;
     assert_eq!(path("corrections: [a]", Options::default()), "services.shop.corrections");
     let supplied = Supplied { upgrade_members: true, ..Supplied::default() };
-    assert_eq!(
-        path("", Options { supplied: Some(&supplied), before_format_4: true, ..Options::default() }),
-        "services"
-    );
+    assert_eq!(path("", Options { supplied: Some(&supplied), format: 3, ..Options::default() }), "services");
 }
 
 #[test]

@@ -14,12 +14,7 @@ use crate::state::format::STATE_FORMAT;
 fn apply(world: &mut World, services: &str) -> PlanView {
     let yaml = format!("muster: 1\nplatform: demo\nservices:\n  {services}\n");
     let present = world.state.spec().cloned();
-    let options = Options {
-        present: present.as_deref(),
-        upgrading: !world.state.pins_images(),
-        before_format_5: !world.state.pins_images(),
-        ..Options::default()
-    };
+    let options = Options { present: present.as_deref(), format: world.state.format, ..Options::default() };
     let Parsed { spec, places } = spec_file::parse_with(&yaml, &options).unwrap();
     for (name, service) in &spec.services {
         assert_eq!(crate::kinds::kind(service.kind.as_str()).unwrap().validate(name, service, &spec), []);
@@ -189,7 +184,7 @@ fn what_0_1_would_misread_waits_for_format_3() {
     ] {
         let spec = spec_file::parse_with(
             &format!("muster: 1\nplatform: demo\nservices:\n  it: {{ {settings} }}\n"),
-            &Options { upgrading: true, before_format_5: true, ..Options::default() },
+            &Options { format: 2, ..Options::default() },
         );
         let (world, Parsed { spec, places }) = (World::new(3), spec.unwrap());
         let found = crate::review::refusals::before(&world.state, &spec, &places);

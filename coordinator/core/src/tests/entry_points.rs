@@ -30,13 +30,12 @@ fn hosts_with_ipv6() -> World {
 }
 
 /// Applies a gateway with these fields. Returns the plan as text.
-fn apply_edge(world: &mut World, mut edge: Value, before_format_5: bool) -> String {
+fn apply_edge(world: &mut World, mut edge: Value, format: u32) -> String {
     (edge["kind"], edge["replicas"]) = (json!("gateway"), json!(3));
     let app =
         json!({ "kind": "app", "image": "web:1", "routes": [{ "host": "a.b.example.test", "port": 80 }] });
     let file = json!({ "muster": 1, "platform": "demo", "secrets": { "key": { "external": true } }, "services": { "edge": edge, "web": app } });
-    let options =
-        Options { present: world.state.spec().map(Arc::as_ref), before_format_5, ..Options::default() };
+    let options = Options { present: world.state.spec().map(Arc::as_ref), format, ..Options::default() };
     let spec = Arc::new(parse_with(&file.to_string(), &options).unwrap().spec);
     let plan = json!(plan_of(world, &spec)).to_string();
     world.apply_spec(&spec);
@@ -55,11 +54,11 @@ fn an_existing_gateway_opens_ipv6_only_on_request_and_without_a_restart() {
         plan::published(&world.state, &host_id(1)).unwrap().network.gateways[0].ipv6.is_some()
     };
     let mut world = hosts_with_ipv6();
-    apply_edge(&mut world, json!({}), true);
+    apply_edge(&mut world, json!({}), 4);
     world.restarts.clear();
-    let plan = apply_edge(&mut world, json!({}), false);
+    let plan = apply_edge(&mut world, json!({}), 5);
     assert!(!is_open(&world) && plan.contains("gateway-ipv6") && plan.contains("no AAAA record"), "{plan}");
-    let plan = apply_edge(&mut world, json!({ "ipv6": true }), false);
+    let plan = apply_edge(&mut world, json!({ "ipv6": true }), 5);
     assert!(is_open(&world) && world.restarts.is_empty() && plan.contains("AAAA 2001:db8::1, "), "{plan}");
 }
 
@@ -67,7 +66,7 @@ fn an_existing_gateway_opens_ipv6_only_on_request_and_without_a_restart() {
 fn only_a_healthy_host_that_was_reached_has_an_aaaa_record() {
     let mut world = hosts_with_ipv6();
     let aaaa = |world: &World| Vec::from_iter(point(world).records().into_iter().filter(|it| it.is_ipv6()));
-    apply_edge(&mut world, json!({ "entry": dns() }), false);
+    apply_edge(&mut world, json!({ "entry": dns() }), 5);
     assert!(aaaa(&world).is_empty());
     record(&mut world, |entry| entry.reached = (1..=3).map(|host| (address(host), host < 3)).collect());
     assert_eq!(aaaa(&world), [address(1), address(2)]);
@@ -84,7 +83,7 @@ fn only_a_healthy_host_that_was_reached_has_an_aaaa_record() {
 fn an_unfit_host_is_reported_and_tried_last_and_a_working_holder_stays() {
     let mut world = empty();
     let floating = json!({ "provider": "hetzner", "address": "203.0.113.50", "secret": "key" });
-    apply_edge(&mut world, json!({ "entry": { "floating": floating } }), false);
+    apply_edge(&mut world, json!({ "entry": { "floating": floating } }), 5);
     let holder = |world: &World| point(world).entry.hosts.first().unwrap().clone();
     let refuse = |world: &World| pass_over_holder(&world.state, &name("edge"), &holder(world));
     Arc::make_mut(&mut world.state.hosts.get_mut(&host_id(1)).unwrap().facts)
@@ -115,7 +114,7 @@ fn proxied_names_default_to_dns_01_and_deep_ones_get_a_warning() {
     let entry = json!({ "dns": { "provider": "cloudflare", "zone": "example.test", "secret": "key", "proxied": true } });
     for (acme, expected) in [(json!({}), [true, false]), (json!({ "challenge": "http" }), [false, false])] {
         let mut world = empty();
-        let plan = apply_edge(&mut world, json!({ "entry": entry, "acme": acme }), false);
+        let plan = apply_edge(&mut world, json!({ "entry": entry, "acme": acme }), 5);
         assert!(plan.contains("order another there for a.b.example.test"), "{plan}");
         let acme = point(&world).settings.acme.as_ref().unwrap();
         assert_eq!(["www.example.test", "other.test"].map(|host| acme.uses_dns(host)), expected);

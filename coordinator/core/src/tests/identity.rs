@@ -269,7 +269,7 @@ fn warns(world: &World, yaml: &str, text: &str) -> bool {
 #[test]
 fn an_existing_gateway_gets_the_cookie_filter_with_the_next_apply() {
     let (mut world, yaml) = (World::for_apps(2), file(AUTH, LOGIN));
-    let options = spec_file::Options { before_format_4: true, ..Default::default() };
+    let options = spec_file::Options { format: 3, ..Default::default() };
     let spec = spec_file::parse_with(&yaml, &options).unwrap().spec.into();
     world.must(CommandKind::ApplySpec { spec, yaml: yaml.as_str().into(), at: None });
     world.rounds(25);

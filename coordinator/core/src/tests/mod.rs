@@ -10,6 +10,7 @@ mod bootstrap;
 mod ca;
 mod ca_entries;
 mod callers;
+mod capabilities;
 mod catalog;
 mod certificates;
 mod claims;

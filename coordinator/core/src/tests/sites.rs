@@ -214,7 +214,7 @@ fn a_new_automatic_standby_is_updated_every_second_once_its_agents_can() {
 fn an_existing_automatic_standby_keeps_its_interval_until_the_owner_accepts() {
     let mut world = empty();
     upgrade_agents(&mut world);
-    let released = Options { before_format_5: true, ..Options::default() };
+    let released = Options { format: 4, ..Options::default() };
     assert_eq!(
         parse_with(&yaml("{ every: 1s }"), &released).unwrap_err()[0].path,
         "services.wiki.standby.every"

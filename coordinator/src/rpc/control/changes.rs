@@ -389,7 +389,7 @@ impl Controls {
             return Err(Status::failed_precondition(message));
         }
         let changed =
-            |_: &State| check(with_setting(&platform.spec, service, key, value)?, &Options::default());
+            |now: &State| check(with_setting(&platform.spec, service, key, value)?, &Options::of(now));
         Ok(self.plan_change(changed).await?.0)
     }
 

@@ -112,7 +112,7 @@ impl Controls {
         let present = state.spec().ok_or_else(|| Status::unavailable("the platform is not ready"))?;
         let changes = platform_export::fit(&mut spec, present);
         let parsed = Parsed { spec, places: Places::default() };
-        let planned = self.plan_of(|_| validate::check(parsed, &Options::default())).await;
+        let planned = self.plan_of(|now| validate::check(parsed, &Options::of(now))).await;
         let (spec, plan) = planned.map_err(|found| {
             errors::error_list(
                 found.iter().map(|d| format!("{}: {}; {}", d.path, d.message, d.help)).collect(),

@@ -61,14 +61,7 @@ impl Controls {
         } else {
             let supplied = supplied(&request.catalog)?;
             let read_only = role != Role::Admin;
-            let options = Options {
-                present: Some(current),
-                supplied: Some(&supplied),
-                read_only,
-                upgrading: false,
-                before_format_4: state.format < muster_core::state::format::FORMAT_4,
-                before_format_5: state.format < muster_core::state::format::FORMAT_5,
-            };
+            let options = Options { supplied: Some(&supplied), read_only, ..Options::of(&state) };
             let _turn = self.planning.lock().await;
             let judged = simulated::in_place(|| {
                 let Parsed { spec, places } = validate_spec_with(&request.yaml, &options).ok()?;

@@ -127,7 +127,7 @@ impl Controls {
         let (service, mut advice) = (&accepted.service, String::new());
         if let Some(spec) = accepted.spec.clone() {
             let checked =
-                check(Parsed { spec, places: Places::default() }, &Options::default()).map_err(invalid)?;
+                check(Parsed { spec, places: Places::default() }, &Options::of(state)).map_err(invalid)?;
             match state.services.get(service) {
                 // A plan would refuse the older version, which is right for the present data but not for the kept one.
                 Some(row) if checked.spec.services.get(service) != Some(&*row.spec) => {

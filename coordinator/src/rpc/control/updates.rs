@@ -68,7 +68,7 @@ impl Controls {
             (Arc::clone(present), None)
         } else {
             let taken =
-                |_: &State| check(updates::take(&state, present, &request.updates)?, &Options::default());
+                |now: &State| check(updates::take(&state, present, &request.updates)?, &Options::of(now));
             self.plan_change(taken).await.map(|(spec, plan)| (spec, plan.affected))?
         };
         let named = updates::pending(&state).into_iter().filter(|it| request.updates.contains(&it.name()));

@@ -6,7 +6,8 @@ use crate::state::State;
 use crate::state::command::{Command, CommandKind};
 
 /// Every format and what it added. Append only; each has a fixture under `fixtures/`. Add one whenever an older version
-/// would read the stored data without error but miss part of it.
+/// would read the stored data without error but miss part of it. [`muster_model::capabilities::TABLE`] has the
+/// format of each spec field.
 pub const HISTORY: &[(u32, &str)] = &[
     (1, "first"),
     (2, "hosts at rest, a new CA, members that are shut out"),
