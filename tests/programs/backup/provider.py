@@ -16,7 +16,7 @@ from lab import BUCKET, REPOSITORY
 from s3_lab import UnpatchedServer
 
 HOST = "s3.provider.test"
-# What the permissions in docs/guides/backup-providers.md allow.
+# What the permissions in docs/guides/backups.md#providers allow.
 PARAMETERS = {"list-type", "prefix", "delimiter", "marker", "max-keys", "continuation-token", "encoding-type", "fetch-owner", "delete",
               "uploads", "uploadId", "partNumber"}
 

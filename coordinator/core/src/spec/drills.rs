@@ -167,7 +167,7 @@ fn limits(entry: &ScheduledDrill, drill: &DrillSpec) -> Option<Problem> {
         return Some(Problem::new("by", "a scheduled drill cannot wait for a fault from outside", help));
     }
     if let Some((field, message)) = drill.invalid_field() {
-        return Some(Problem::new(field, message, "correct the value; see docs/guides/drills.md"));
+        return Some(Problem::new(field, message, "correct the value; see docs/reference/drills.md"));
     }
     // Half of the margin is for the writer, and half is the time in which the drill may start.
     let least = Millis(drill.warmup.0.0 + 2 * WRITER_LEAD.0);

@@ -353,7 +353,7 @@ fn choose(
             reason: reason::no_position(&table(volumes, recorded)),
             remedy: format!(
                 "check that their disks are mounted; if the data is lost, run `muster service remove {} --keep-data`, \
-                 apply the spec again and restore a dump; see docs/guides/dump-restore.md",
+                 apply the spec again and restore a dump; see docs/guides/restore.md#dumps",
                 service.name
             ),
             confirms: false,
