@@ -56,7 +56,7 @@ pub fn platform(parts: &Parts, state: &State, stale: Option<Staleness>) -> Optio
     }
     let latest = with_latest_stamps(parts, state);
     let view = view::platform(latest.as_ref().unwrap_or(state), &local)?;
-    let mut view = PlatformView { problems: problems::all(state, &view, &outside), stale, ..view };
+    let mut view = problems::complete(state, PlatformView { stale, ..view }, &outside);
     if view.stale.is_some() {
         view.withdraw_health();
     }

@@ -8,6 +8,7 @@ pub mod failures;
 mod operations;
 mod plan;
 mod platform;
+mod problems;
 mod scheduled_drills;
 mod service;
 mod updates;
@@ -23,9 +24,9 @@ pub use platform::{hosts, platform, stale_heading};
 pub use service::{members, service};
 pub use updates::{package_changes, update_table, updates};
 
-use muster_model::view::{HealthWord, PlatformView, ProblemType, ServiceView, labels};
+use muster_model::view::{HealthWord, ServiceView, labels};
 
-use crate::output::{Paint, Tone, clean};
+use crate::output::{Paint, Tone};
 
 /// The health of a service for people, and its colour.
 #[must_use]
@@ -42,17 +43,6 @@ pub const fn tone_of(word: HealthWord) -> Tone {
         HealthWord::Degraded | HealthWord::Unknown => Tone::Warn,
         HealthWord::Critical | HealthWord::Down => Tone::Bad,
     }
-}
-
-/// The section about the takeovers that left writes behind, of one service or of all.
-fn left_behind(text: &mut String, paint: Paint, view: &PlatformView, service: Option<&str>) {
-    let problems = view.problems.iter().filter(|it| it.code == ProblemType::WritesLeftBehind);
-    let lines = problems.filter(|it| service.is_none_or(|name| it.about == name)).flat_map(|problem| {
-        let details = problem.details.iter().map(|line| format!("  {}", clean(line)));
-        let next = format!("  next: {}", clean(&problem.command));
-        [paint.tone(Tone::Bad, &clean(&problem.summary))].into_iter().chain(details).chain([next])
-    });
-    section(text, paint, "Problem: writes left behind", lines);
 }
 
 /// A heading with its lines, indented; nothing if there are none.

@@ -25,7 +25,7 @@ pub fn platform(view: &PlatformView, paint: Paint) -> String {
     } else {
         text.push_str(&services(view).render(paint));
     }
-    super::left_behind(&mut text, paint, view, None);
+    super::problems::of_platform(&mut text, paint, view);
     let bad = view.services.iter().filter(|service| !service.health.reasons.is_empty());
     let reasons = bad.flat_map(|service| {
         let head = format!("{}: ", service.name);
@@ -43,15 +43,6 @@ pub fn platform(view: &PlatformView, paint: Paint) -> String {
         text.push_str(&indent(&operations(&view.operations, view.at, paint)));
     }
     text.push_str(&super::updates(&view.updates, paint));
-    // The hosts' conditions are already shown above.
-    let conditions = || view.hosts.iter().flat_map(|host| &host.conditions);
-    let is_shown = |notice: &str| conditions().any(|condition| notice.ends_with(&condition.text));
-    let notices = view
-        .notices
-        .iter()
-        .filter(|notice| !is_shown(notice))
-        .map(|notice| paint.tone(Tone::Warn, &clean(notice)));
-    section(&mut text, paint, "Notices", notices.collect::<Vec<_>>());
     text
 }
 
@@ -121,7 +112,6 @@ fn host_line(all: &[HostView], is_last_known: bool, paint: Paint) -> String {
         if host.scheduling != Scheduling::Open {
             words.push(scheduling(host.scheduling).to_owned());
         }
-        words.extend(host.conditions.iter().map(|condition| clean(&condition.text)));
         if !words.is_empty() {
             text.push_str(&format!("  {}: {}\n", host.name, paint.tone(Tone::Warn, &words.join("; "))));
         }
@@ -217,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_shows_health_reasons_operations_and_notices() {
+    fn the_page_shows_health_reasons_operations_and_problems() {
         let expected = "\
 platform shop   2026-11-24 06:28:41   index 812
 coordinators  10.0.0.1:7400 (leader), 10.0.0.2:7400, 10.0.0.3:7400 (unreachable)
@@ -229,6 +219,16 @@ pg-main          postgres   degraded   2/3       pg-main/1 on h1   4
   pg-main-etcd   etcd       degraded   2/3       -                 1
 web              app        healthy    2/2       -                 7
 
+Problems
+  host h3 is down (started 12s ago)
+    its agent sends no heartbeats
+    pg-main is degraded
+    next: muster explain h3
+
+Advice
+  the update of web was stopped
+    next: muster service update web
+
 Reasons
   pg-main: pg-main/3 on h3: host is down
   pg-main-etcd: 2 of 3 members are healthy
@@ -237,11 +237,14 @@ Operations
   ID   KIND     SERVICE   STATE    STARTED   STEP
   9    update   pg-main   paused   2m ago    pg-main/2 is not ready after 5m
   operation 9: muster op continue 9, or muster op cancel 9
-
-Notices
-  host h3 is down: 1 more loss stops writes of pg-main
 ";
         assert_eq!(platform(&sample::platform(), Paint::new(false)), expected);
+    }
+
+    #[test]
+    fn the_notices_of_an_earlier_coordinator_are_shown() {
+        let view = PlatformView { advice: None, notices: vec!["only text".to_owned()], ..sample::platform() };
+        assert!(platform(&view, Paint::new(false)).contains("\nNotices\n  only text\n"));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use muster_model::reason::Reason;
 use muster_model::time::Timestamp;
 use muster_model::view::{
     ChangeView, CoordinatorView, Health, HealthWord, HostView, Liveness, MemberView, OperationState,
-    OperationView, PlanView, PlatformView, Scheduling, ServiceView,
+    OperationView, PlanView, PlatformView, ProblemType, ProblemView, Scheduling, ServiceView,
 };
 
 pub const NOW: Timestamp = Timestamp(1_795_501_721_000);
@@ -35,12 +35,38 @@ pub fn platform() -> PlatformView {
         operations: vec![operation()],
         backup: None,
         drills: Vec::new(),
-        problems: Vec::new(),
+        problems: problems(),
+        advice: Some(vec![entry(
+            ProblemType::Advice,
+            "update-stopped/web",
+            "the update of web was stopped",
+            "muster service update web",
+        )]),
         updates: Vec::new(),
         entry_points: Vec::new(),
         stale: None,
-        notices: vec!["host h3 is down: 1 more loss stops writes of pg-main".to_owned()],
+        notices: Vec::new(),
     }
+}
+
+fn entry(code: ProblemType, id: &str, summary: &str, command: &str) -> ProblemView {
+    let (check, about) = id.split_once('/').unwrap();
+    ProblemView::new(code, check, about, summary.to_owned(), command.to_owned())
+}
+
+fn problems() -> Vec<ProblemView> {
+    let host = ProblemView {
+        since: Some(Timestamp(NOW.0 - 12_000)),
+        details: vec!["its agent sends no heartbeats".to_owned()],
+        ..entry(ProblemType::HostDown, "host/h3", "host h3 is down", "muster explain h3")
+    };
+    let service = entry(
+        ProblemType::ServiceDegraded,
+        "service/pg-main",
+        "pg-main is degraded",
+        "muster status pg-main",
+    );
+    vec![host.clone(), ProblemView { cause: Some(host.id), ..service }]
 }
 
 fn host(number: u64, liveness: Liveness) -> HostView {

@@ -37,7 +37,12 @@ pub fn service(view: &PlatformView, one: &ServiceView, paint: Paint) -> String {
     }
     let family =
         view.services.iter().filter(|it| it.name == one.name || it.owner.as_ref() == Some(&one.name));
-    super::left_behind(&mut text, paint, view, Some(one.name.as_str()));
+    super::problems::of_services(
+        &mut text,
+        paint,
+        view,
+        &Vec::from_iter(family.clone().map(|it| it.name.as_str())),
+    );
     section(&mut text, paint, "Failures", failures::of_members(family.flat_map(|it| &it.members)));
     let pending = one.pending.iter().map(|what| format!("pending: {}", clean(what)));
     section(&mut text, paint, "State", one.details.iter().map(|line| clean(line)).chain(pending));

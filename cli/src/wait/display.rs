@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use muster_model::ids::{MemberId, Name};
 use muster_model::reason::Signal;
 use muster_model::time::Timestamp;
-use muster_model::view::{EventView, HealthWord, OperationState, OperationView, PlatformView, ServiceView};
+use muster_model::view::{
+    EventView, HealthWord, OperationState, OperationView, PlatformView, ProblemView, ServiceView,
+};
 
 use crate::console::Console;
 use crate::output::Tone;
@@ -124,8 +126,13 @@ impl Services {
         for one in operations.iter().filter(|one| one.state == OperationState::Running) {
             self.progress.say_once(view.at, &operation_title(one), &one.step);
         }
-        for notice in &view.notices {
-            self.progress.say_once(view.at, "notice", notice);
+        // A coordinator before 0.5.0 has some entries only as text.
+        let lines = match view.advice {
+            Some(_) => view.entries().filter(|entry| !entry.is_health()).map(ProblemView::line).collect(),
+            None => view.notices.clone(),
+        };
+        for line in &lines {
+            self.progress.say_once(view.at, "notice", line);
         }
     }
 }
@@ -211,7 +218,8 @@ mod tests {
 
     /// A new database: etcd is up, and one member is ready.
     fn new_database() -> (PlatformView, BTreeSet<Name>) {
-        let mut view = PlatformView { operations: Vec::new(), notices: Vec::new(), ..sample::platform() };
+        let mut view =
+            PlatformView { operations: Vec::new(), problems: Vec::new(), advice: None, ..sample::platform() };
         let service = |name, kind, members, ready, word| {
             let mut one = sample::service(name, kind, members, word, 1);
             one.members.iter_mut().for_each(|member| member.ready = member.slot.index <= ready);

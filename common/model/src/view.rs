@@ -168,11 +168,14 @@ pub struct PlatformView {
     /// The status of each scheduled drill.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drills: Vec<DrillScheduleView>,
-    /// Notices for the operator, most serious first.
+    /// One line of text for each entry of `problems` and `advice`, the most serious first.
     pub notices: Vec<String>,
     /// The platform's current problems.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<ProblemView>,
+    /// The entries that are not sent to receivers. Absent before 0.5.0, where only `notices` has them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advice: Option<Vec<ProblemView>>,
     /// The pending updates, the most serious first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub updates: Vec<UpdateView>,
@@ -182,6 +185,13 @@ pub struct PlatformView {
     /// Present if this is only the last known state: the coordinators have no quorum, or cannot commit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale: Option<Staleness>,
+}
+
+impl PlatformView {
+    /// The problems, followed by the advice.
+    pub fn entries(&self) -> impl Iterator<Item = &ProblemView> {
+        self.problems.iter().chain(self.advice.iter().flatten())
+    }
 }
 
 /// The summary of one coordinator.

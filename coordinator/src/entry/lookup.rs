@@ -17,6 +17,11 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 const PORT: u16 = 53;
 const ALIASES_MAX: usize = 8;
 
+/// The error that a server responded with.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Refusal(ResponseCode);
+
 pub(super) fn absolute(name: &str) -> Result<Name> {
     Ok(Name::from_ascii(format!("{}.", name.trim_end_matches('.')))?)
 }
@@ -51,13 +56,11 @@ async fn exchange(server: &str, name: &str, kind: RecordType) -> Result<Message>
     if reply.metadata.truncation {
         reply = Message::from_vec(&over_tcp(server, &bytes).await?)?;
     }
-    let code = reply.metadata.response_code;
-    ensure!(
-        reply.metadata.id == request.metadata.id
-            && matches!(code, ResponseCode::NoError | ResponseCode::NXDomain),
-        "{code}"
-    );
-    Ok(reply)
+    ensure!(reply.metadata.id == request.metadata.id, "the response is for another query");
+    match reply.metadata.response_code {
+        ResponseCode::NoError | ResponseCode::NXDomain => Ok(reply),
+        code => Err(Refusal(code).into()),
+    }
 }
 
 async fn query(server: &str, name: &str, kind: RecordType) -> Result<Vec<RData>> {
@@ -105,6 +108,21 @@ impl Resolver {
         let (four, six) =
             tokio::try_join!(self.lookup(name, RecordType::A), self.lookup(name, RecordType::AAAA))?;
         Ok(four.iter().chain(&six).filter_map(RData::ip_addr).collect())
+    }
+
+    /// The addresses that a visitor gets. There are none if the resolver fails for this name while it works for the top-level domain,
+    /// as it does for a zone with expired DNSSEC signatures or without a working name server.
+    ///
+    /// # Errors
+    /// The resolver itself may be at fault.
+    pub async fn visible_addresses(&self, name: &str) -> Result<BTreeSet<IpAddr>> {
+        match self.addresses(name).await {
+            Err(error) if matches!(error.downcast_ref(), Some(Refusal(ResponseCode::ServFail))) => {
+                let top = name.trim_end_matches('.').rsplit('.').next().unwrap_or(name);
+                self.lookup(top, RecordType::SOA).await.map(|_| BTreeSet::new())
+            }
+            found => found,
+        }
     }
 
     /// The name at the end of a chain of CNAME records.

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use muster_core::report::notifications::{Tracker, receivers};
+use muster_core::facts::receivers;
+use muster_core::report::notifications::Tracker;
 use muster_core::state::command::CommandKind;
 use muster_core::state::notifications::NotifyChange;
 use muster_model::ids::Name;

@@ -3,10 +3,11 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use muster_core::report::notifications::receivers;
+use muster_core::facts::receivers;
+use muster_core::problems::quorum_lost;
 use muster_model::spec::{ReceiverKind, ReceiverSpec};
-use muster_model::time::{Millis, Timestamp};
-use muster_model::view::{Notification, ProblemType, ProblemView, StaleCause, Staleness};
+use muster_model::time::Millis;
+use muster_model::view::Notification;
 use muster_runtime::tasks::OnError;
 use tokio::time::sleep;
 
@@ -35,7 +36,7 @@ async fn watch(parts: &Parts) {
         let (state, stale) = quorum::read(parts, CHECK).await;
         let Some(stale) = stale.filter(|stale| stale.waited_ms >= REPORTED_AFTER) else { continue };
         let Some(mut message) = empty_message(&state, parts.time.now(), "quorum") else { continue };
-        message.started.push(problem(&stale, message.at));
+        message.started.push(quorum_lost(&stale, message.at));
         for (_, receiver) in
             receivers(&state).filter(|(_, receiver)| receiver.kind != ReceiverKind::Heartbeat)
         {
@@ -57,28 +58,6 @@ async fn is_lost(parts: &Parts) -> bool {
 async fn regained(parts: &Parts) {
     while is_lost(parts).await {
         sleep(CHECK).await;
-    }
-}
-
-fn problem(stale: &Staleness, now: Timestamp) -> ProblemView {
-    let what = match stale.cause {
-        StaleCause::NoQuorum => "has no quorum",
-        StaleCause::CannotCommit => "cannot commit changes",
-        StaleCause::Behind => "is behind the leader",
-    };
-    let summary = format!("coordinator {} {what}", stale.coordinator);
-    let effect = "unless the others can commit, Muster repairs nothing and accepts no changes; running members are not stopped";
-    ProblemView {
-        urgent: true,
-        since: Some(Timestamp(now.0.saturating_sub(stale.waited_ms.0))),
-        details: vec![effect.to_owned(), stale.hint(&[])],
-        ..ProblemView::new(
-            ProblemType::QuorumLost,
-            "quorum",
-            &stale.coordinator,
-            summary,
-            "muster status".to_owned(),
-        )
     }
 }
 

@@ -93,10 +93,13 @@ async fn with_platform(parts: &Parts, mut page: Page) -> String {
     let permit = COMPUTING.acquire().await;
     add_group(&mut page, &parts.consensus.status());
     let (outside, term) = (crate::status::outside(parts, &state), crate::status::term(parts));
+    let parts = parts.clone();
     let encoded = simulated::blocking(move || {
         let _permit = permit;
         let current = awaited::in_term(&state, term);
-        for sample in metrics::platform(current.as_ref().unwrap_or(&state), &outside) {
+        let problems = crate::status::platform(&parts, &state, None).map(|view| metrics::problems(&view));
+        let samples = metrics::platform(current.as_ref().unwrap_or(&state), &outside);
+        for sample in samples.into_iter().chain(problems.into_iter().flatten()) {
             page.add(sample.metric.name, sample.metric.help, sample.labels, sample.value);
         }
         page.encode()

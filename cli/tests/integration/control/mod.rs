@@ -79,6 +79,7 @@ fn status(at: u64, word: HealthWord, operations: Vec<OperationView>) -> Platform
         entry_points: Vec::new(),
         stale: None,
         notices: Vec::new(),
+        advice: None,
     }
 }
 

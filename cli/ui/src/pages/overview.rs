@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use muster_model::view::{Handling, HealthWord, ProblemView, UpdateView, WhatIfView};
 
-use super::parts::{bullets, empty, figure, list, loaded, prose, search, table};
+use super::parts::{empty, figure, list, loaded, prose, search, table};
 use super::{Page, hosts, matrix, operations, problems};
 
 pub async fn render(page: &Page<'_>, selected: &str) -> Markup {
@@ -34,7 +34,7 @@ pub async fn render(page: &Page<'_>, selected: &str) -> Markup {
                 (table(["Update", "Severity", "Cost", "Reason"], view.updates.iter().map(update_row)))
             }
         }
-        @if !view.notices.is_empty() { section #notices { h2 { "Notices" } (bullets(&view.notices)) } }
+        (problems::advice(page))
     }
 }
 

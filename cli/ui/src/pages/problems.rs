@@ -1,7 +1,7 @@
 //! The cards that say what is broken, since when, why, and who acts.
 
 use maud::{Markup, html};
-use muster_model::view::{Handling, ProblemType, ProblemView};
+use muster_model::view::{Handling, PlatformView, ProblemType, ProblemView};
 
 use super::Page;
 use super::parts::{bullets, prose};
@@ -20,6 +20,19 @@ pub fn cards(page: &Page<'_>, problems: &[&ProblemView]) -> Markup {
     html! { #problems { (folded(problems, |problem| card(page, problem))) } }
 }
 
+/// The entries that are not sent to receivers.
+pub fn advice(page: &Page<'_>) -> Markup {
+    let view = page.view;
+    html! {
+        @match view.advice.as_deref() {
+            Some([]) => {}
+            Some(all) => section #advice { h2 { "Advice" } (folded(&Vec::from_iter(all), |entry| card(page, entry))) },
+            // A coordinator before 0.5.0 has some entries only as text.
+            None => @if !view.notices.is_empty() { section #notices { h2 { "Notices" } (bullets(&view.notices)) } },
+        }
+    }
+}
+
 fn folded(problems: &[&ProblemView], one: impl Fn(&ProblemView) -> Markup) -> Markup {
     let (first, rest) = problems.split_at(problems.len().min(SHOWN_MAX));
     html! {
@@ -34,14 +47,14 @@ fn card(page: &Page<'_>, problem: &ProblemView) -> Markup {
     html! {
         article id={ "problem/" (problem.id) } class={ "problem " (tone(problem)) } {
             header {
-                h2 { a href=(location(problem)) { (problem.summary) } }
+                h2 { a href=(location(page.view, problem)) { (problem.summary) } }
                 span.muted { @if let Some(since) = problem.since { "started " (page.relative(since)) } }
                 (handling(problem))
             }
             (bullets(&problem.details))
             (folded(&effects, |effect| html! {
                 .effect {
-                    a class={ "dot " (tone(effect)) } href=(location(effect)) { (effect.summary) }
+                    a class={ "dot " (tone(effect)) } href=(location(page.view, effect)) { (effect.summary) }
                     span.muted { @if let Some(why) = effect.details.first() { (prose(why)) } }
                     @if effect.urgent || effect.handling != problem.handling { (handling(effect)) }
                 }
@@ -71,15 +84,19 @@ fn handling(problem: &ProblemView) -> Markup {
 }
 
 /// The page that has more on a problem.
-pub fn location(problem: &ProblemView) -> String {
+pub fn location(view: &PlatformView, problem: &ProblemView) -> String {
     use ProblemType as Type;
     match problem.code {
         Type::HostDown | Type::HostImpaired | Type::DiskFull | Type::CoordinatorDown | Type::QuorumLost => {
             "#/hosts".to_owned()
         }
-        Type::Backup | Type::Drill | Type::Certificate => "#/recovery".to_owned(),
+        Type::Backup | Type::Drill => "#/recovery".to_owned(),
         Type::OperationPaused => format!("#/operations/{}", problem.about),
-        Type::Other => "#/timeline".to_owned(),
-        _ => format!("#/services/{}", problem.about),
+        _ if view.services.iter().any(|it| it.name.as_str() == problem.about) => {
+            format!("#/services/{}", problem.about)
+        }
+        Type::Certificate => "#/recovery".to_owned(),
+        _ if view.hosts.iter().any(|it| it.name.as_str() == problem.about) => "#/hosts".to_owned(),
+        _ => "#/timeline".to_owned(),
     }
 }

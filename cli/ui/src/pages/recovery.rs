@@ -16,7 +16,8 @@ pub async fn render(page: &Page<'_>) -> Markup {
         page.feeds.operations.get((), page.is_current),
         page.feeds.certificates.get((), page.is_current)
     );
-    let own: Vec<_> = page.view.problems.iter().filter(|it| problems::location(it) == "#/recovery").collect();
+    let own: Vec<_> =
+        page.view.problems.iter().filter(|it| problems::location(page.view, it) == "#/recovery").collect();
     let running: Vec<_> = page.view.operations.iter().filter(|one| one.kind == "drill").collect();
     let schedule = |one: &DrillScheduleView| {
         [

@@ -32,7 +32,7 @@ pub async fn render(page: &Page<'_>, name: &str) -> Markup {
     let rows =
         parts.iter().flat_map(|part| part.members.iter().map(move |one| member(page, part, one, usage)));
     let own: Vec<_> =
-        view.problems.iter().filter(|it| problems::location(it) == format!("#/services/{name}")).collect();
+        view.entries().filter(|it| problems::location(view, it) == format!("#/services/{name}")).collect();
     let running: Vec<_> =
         view.operations.iter().filter(|it| parts.iter().any(|part| part.name == it.service)).collect();
     html! {

@@ -53,7 +53,7 @@ pub enum ProblemType {
     Failover,
     /// A member exits repeatedly.
     CrashLoop,
-    /// The last run of a job failed.
+    /// The last run of a job or of a refresh failed, or it does not run.
     JobFailed,
     /// An operation waits for an operator.
     OperationPaused,
@@ -63,9 +63,9 @@ pub enum ProblemType {
     StandbyStale,
     /// A scheduled drill is overdue, has failed, or has missed a threshold.
     Drill,
-    /// A certificate expires soon, or was not renewed.
+    /// A certificate has not arrived, expires soon, or was not renewed.
     Certificate,
-    /// The provider of an entry point is failing.
+    /// Visitors may not reach a route: its DNS records are wrong, it is disabled, or the provider of the entry point is failing.
     EntryPoint,
     /// A standby took over without the latest writes, which are in kept data.
     WritesLeftBehind,
@@ -73,7 +73,7 @@ pub enum ProblemType {
     OutOfMemory,
     /// A condition of a database that leads to an outage if it lasts.
     EngineWarning,
-    /// A repair that would discard acknowledged writes waits for the host that has them.
+    /// A repair that could discard data waits for a host or for an operator.
     RepairDeferred,
     /// A deployed or pushed image is on fewer than two hosts.
     ImageAtRisk,
@@ -83,6 +83,8 @@ pub enum ProblemType {
     UpdatePending,
     /// An image is old, or a host's security updates have been pending for a week.
     PatchDue,
+    /// Something to know or to improve, which is not sent to receivers. Its ID starts with the name of its check.
+    Advice,
     /// A type that only a newer version knows.
     #[serde(other)]
     Other,
@@ -117,6 +119,25 @@ impl ProblemView {
             command,
             cause: None,
         }
+    }
+
+    /// The summary and the details on one line.
+    #[must_use]
+    pub fn description(&self) -> String {
+        let separator = if self.details.is_empty() { "" } else { ": " };
+        format!("{}{separator}{}", self.summary, self.details.join("; "))
+    }
+
+    /// The same with the command.
+    #[must_use]
+    pub fn line(&self) -> String {
+        format!("{}; run `{}`", self.description(), self.command)
+    }
+
+    /// Whether it only repeats a service's health, whose reasons are its details.
+    #[must_use]
+    pub const fn is_health(&self) -> bool {
+        matches!(self.code, ProblemType::ServiceDown | ProblemType::ServiceDegraded)
     }
 
     /// The problems that this one caused.

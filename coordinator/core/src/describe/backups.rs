@@ -225,18 +225,3 @@ pub fn platform(state: &State, now: Timestamp) -> Option<PlatformBackupView> {
         problems: failed.into_iter().chain(late).collect(),
     })
 }
-
-/// The problems of all backups, and what the newest ones lack.
-pub fn notices(state: &State, now: Timestamp) -> Vec<String> {
-    let of_platform = platform(state, now).into_iter().flat_map(|view| view.problems);
-    let mut notices: Vec<String> = of_platform.map(|problem| problem.text).collect();
-    for name in state.backups.keys() {
-        let Some(view) = service(state, name, now) else { continue };
-        notices.extend(view.problems.into_iter().map(|problem| problem.text));
-        let saved = view.last.iter().flat_map(|last| &last.warnings);
-        let verified = view.last_verified.iter().flat_map(|result| &result.warnings);
-        let warnings = backups::warnings(state, saved.chain(verified));
-        notices.extend(warnings.iter().map(|text| format!("backups of {name}: {text}")));
-    }
-    notices
-}

@@ -1,7 +1,7 @@
 //! Scheduled drills as the status and the metrics show them.
 
 use muster_model::time::Timestamp;
-use muster_model::view::{DrillScheduleView, DrillVerdict};
+use muster_model::view::DrillScheduleView;
 
 use crate::facts::drill_schedule::is_overdue;
 use crate::state::State;
@@ -24,26 +24,4 @@ pub fn views(state: &State, now: Timestamp) -> Vec<DrillScheduleView> {
         })
     });
     views.collect()
-}
-
-/// The drills that need attention.
-pub(crate) fn notices(state: &State, now: Timestamp) -> Vec<String> {
-    let mut notices = Vec::new();
-    for DrillScheduleView { name, schedule, next, last, overdue, .. } in views(state, now) {
-        if let Some(last) = last.filter(|last| last.result != DrillVerdict::Passed) {
-            let what = if last.result == DrillVerdict::Missed { "missed a threshold" } else { "failed" };
-            notices.push(format!(
-                "drill {name} {what}: {}; see `muster drill show {}`",
-                last.detail, last.operation
-            ));
-        }
-        if next.is_none() {
-            notices.push(format!(
-                "drill {name} is not scheduled: cannot evaluate `{schedule}`; install `tzdata` on the coordinators"
-            ));
-        } else if overdue {
-            notices.push(format!("drill {name} is overdue; see docs/guides/scheduled-drills.md"));
-        }
-    }
-    notices
 }

@@ -11,7 +11,7 @@ use muster_spec::Places;
 use crate::facts::entry::{EntryPoint, is_rehearsal};
 use crate::state::State;
 
-fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+pub fn list(items: impl IntoIterator<Item = impl Display>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }
 
@@ -171,41 +171,4 @@ pub fn details(state: &State, name: &Name) -> Option<String> {
         line += &format!("; withdrawn until healthy for a minute: {waiting}");
     }
     Some(line)
-}
-
-/// Failing providers and wrong records.
-pub fn notices(state: &State) -> Vec<String> {
-    let mut notices = Vec::new();
-    for point in EntryPoint::all(state) {
-        let (gateway, entry, right) = (point.name, point.entry, list(point.all_addresses()));
-        notices
-            .extend(entry.dns_problem.iter().map(|error| format!("{gateway}: cannot update DNS: {error}")));
-        notices.extend(
-            entry
-                .floating_problem
-                .iter()
-                .map(|error| format!("{gateway}: cannot assign the floating address: {error}")),
-        );
-        notices.extend(entry.reached.iter().filter(|(_, is_reached)| !**is_reached).map(|(address, _)| {
-            let port = point.settings.https_port;
-            format!("{gateway}: [{address}]:{port} gets no AAAA record until another host reaches it; check the firewalls, and the leading coordinator's IPv6")
-        }));
-        notices.extend(entry.wrong_records.iter().map(|(name, wrong)| match wrong.first() {
-            None => format!("{name} has no A record; set it to {right}"),
-            Some(first) if first.is_ipv6() => {
-                let remedy = match list(point.all_ipv6()) {
-                    _ if !point.settings.ipv6 => "serves only IPv4; remove it, or set `ipv6: true`".to_owned(),
-                    own if own.is_empty() => "has no host with a public IPv6 address; remove it".to_owned(),
-                    own => format!("is at {own}; correct it"),
-                };
-                format!("{name} has the AAAA record {}, but {gateway} {remedy}", list(wrong))
-            }
-            Some(_) => format!(
-                "{name} resolves to {}, but {gateway} is at {right}; correct the records, or set `entry.addresses` (NAT) or \
-                 `trusted_proxies` (load balancer)",
-                list(wrong)
-            ),
-        }));
-    }
-    notices
 }

@@ -11,6 +11,7 @@ pub(crate) mod entry;
 pub mod host_access;
 pub mod kept;
 pub mod live_spec;
+pub(crate) mod planned;
 pub mod routes;
 pub(crate) mod standby;
 pub(crate) mod warnings;

@@ -10,17 +10,13 @@ use muster_model::view::{PlanSection, PlanView};
 use crate::facts::backends::may_receive;
 use crate::kind::Kind as _;
 use crate::kind::routing::{Route, Upstream};
-use crate::kinds::gateway::{Gateway, Settings, cookie_filter, has_loaded, routes};
+use crate::kinds::gateway::{Gateway, Settings, cookie_filter, routes};
 use crate::placement::scheduler::not_allowed;
 use crate::plan::certificates::gateway::{self as secrets, Host};
 use crate::plan::routing;
 use crate::state::{RouteSecretFailure, State};
 
 const DAY_MS: u64 = 86_400_000;
-/// A certificate gets a notice this long before it expires, or after half of its renewal period if that is later.
-const EXPIRY_NOTICE: Millis = Millis(21 * DAY_MS);
-/// Time after the last change of the state by which every member should have loaded its files.
-const LOAD_TIME_MAX: Millis = Millis::seconds(30);
 
 /// Adds what a spec opens to the internet to its plan.
 pub fn review(state: &State, platform: &PlatformSpec, view: &mut PlanView) {
@@ -127,48 +123,14 @@ fn ready_backends(state: &State, upstream: &Upstream) -> usize {
     ready.filter(|own| upstream.servers.iter().any(|server| *server.ip() == own.address)).count()
 }
 
-/// Disabled routes, certificates that need attention, and members that do not load their configuration.
-#[must_use]
-pub fn notices(state: &State, now: Timestamp) -> Vec<String> {
-    let mut notices = Vec::new();
-    for (gateway, row) in secrets::gateways(state) {
-        let all = routing::of(state, gateway, &row.spec).routes;
-        for route in all.iter().filter(|route| route.unusable_secret.is_some()) {
-            let url = routes::url(Settings::of(&row.spec), &route.spec);
-            notices.extend(disabled(state, gateway, route).map(|why| format!("route {url} is {why}")));
-        }
-        for host in secrets::hosts(state, gateway) {
-            let reported = matches!(host.source, RouteCertificate::Own { .. }) && !host.is_obtained(state);
-            if !reported && (last_failure(state, &host).is_some() || expires_soon(state, &host, now)) {
-                notices.push(certificate(state, &host, now));
-            }
-        }
-        for (_, member) in state.members_of(gateway).into_values() {
-            let Some((rendering, seen)) = member.rendering.as_ref().zip(member.seen()) else { continue };
-            let host_works = state.hosts.get(&member.host).is_some_and(|host| host.works());
-            if host_works
-                && seen.ready
-                && !has_loaded(&rendering.rendered, seen)
-                && now.since(state.at) > LOAD_TIME_MAX
-            {
-                notices.push(format!(
-                    "{0} still serves its previous routes; see `muster logs {0}`",
-                    member.slot
-                ));
-            }
-        }
-    }
-    notices
-}
-
 /// Why a route responds with 503, unless that is for lack of backends.
-fn disabled(state: &State, gateway: &Name, route: &Route) -> Option<String> {
+pub(crate) fn disabled(state: &State, gateway: &Name, route: &Route) -> Option<String> {
     let Some(secret) = &route.unusable_secret else {
         let auth = route.auth.as_ref().filter(|auth| auth.servers.is_empty())?;
         return Some(format!("disabled: its authentication service `{}` has no ready member", auth.service));
     };
     if !state.secrets.contains_key(&declared_secret(secret)) {
-        return Some(format!("disabled: secret `{secret}` is not set; run `muster secret set {secret}`"));
+        return Some(format!("disabled: secret `{secret}` is not set"));
     }
     let copy = match route.spec.basic_auth.is_some() && route.users.is_none() {
         true => secrets::users(gateway, secret),
@@ -198,12 +160,18 @@ fn last_failure<'a>(state: &'a State, host: &Host<'_>) -> Option<&'a RouteSecret
     }
 }
 
-fn expires_soon(state: &State, host: &Host<'_>, now: Timestamp) -> bool {
-    secrets::note(state, &host.served(state)).is_some_and(|note| {
-        let renewal_period = note.expires.since(note.renew).0;
-        let notice =
-            if renewal_period == 0 { EXPIRY_NOTICE.0 } else { EXPIRY_NOTICE.0.min(renewal_period / 2) };
-        note.expires.since(now).0 <= notice
+/// The last error in obtaining a host's certificate.
+pub(crate) fn failure_of(state: &State, host: &Host<'_>, now: Timestamp) -> Option<String> {
+    let failure = last_failure(state, host)?;
+    Some(match &host.source {
+        RouteCertificate::Own { secret } => format!("secret `{secret}` is invalid: {}", failure.error),
+        RouteCertificate::Managed(_) => {
+            format!(
+                "ACME failed: {}; next attempt in {}",
+                failure.error,
+                span(failure.retry.unwrap_or(now).since(now))
+            )
+        }
     })
 }
 
@@ -224,19 +192,7 @@ fn certificate(state: &State, host: &Host<'_>, now: Timestamp) -> String {
         Some(expires) => line += &format!(", expired {} ago", span(now.since(expires))),
         None => {}
     }
-    match (last_failure(state, host), &host.source) {
-        (Some(failure), RouteCertificate::Own { secret }) => {
-            line += &format!("; secret `{secret}` is invalid: {}", failure.error);
-        }
-        (Some(failure), _) => {
-            let wait = span(failure.retry.unwrap_or(now).since(now));
-            line += &format!("; ACME failed: {}; next attempt in {wait}", failure.error);
-        }
-        (None, RouteCertificate::Own { secret }) if expires_soon(state, host, now) => {
-            line += &format!("; replace it with `muster secret set {secret}`");
-        }
-        (None, _) => {}
-    }
+    line.extend(failure_of(state, host, now).map(|failure| format!("; {failure}")));
     line
 }
 

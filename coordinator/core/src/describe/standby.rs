@@ -39,7 +39,8 @@ pub fn views(state: &State, name: &Name, now: Timestamp) -> Vec<StandbyView> {
     views.collect()
 }
 
-fn line(view: &StandbyView, now: Timestamp) -> String {
+/// The age and size of a copy, or why there is none.
+pub fn line(view: &StandbyView, now: Timestamp) -> String {
     let copy = match (&view.host, view.as_of) {
         (None, _) => "none".to_owned(),
         (Some(host), None) => format!("the first copy to {host} is not complete"),
@@ -61,30 +62,6 @@ pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
         line(view, now) + &progress.map(|progress| format!("; sent {progress}")).unwrap_or_default()
     };
     views(state, name, now).iter().map(with_progress).collect()
-}
-
-/// Old copies, and standbys that wait for an operator.
-pub fn notices(state: &State, now: Timestamp) -> Vec<String> {
-    let notice = |view: StandbyView| {
-        let (id, _) = state.members_of(&view.slot.service).remove(&view.slot.index)?;
-        let Some((group, as_of)) = Group::of(state, id).filter(Group::is_unavailable).zip(view.as_of) else {
-            return view.stale.then(|| format!("outdated {}", line(&view, now)));
-        };
-        let host = state.hosts.get(group.host).filter(|host| !host.resting)?;
-        let why = match group.is_armed(host.lost_at.unwrap_or(now)) {
-            _ if host.is_up() => "a volume is lost".to_owned(),
-            _ if host.lost_at.is_none() && host.impaired.is_none() => return None,
-            armed => armed.err().map(|why| why.to_string()).or_else(|| mass_failure_hold(state))?,
-        };
-        Some(format!(
-            "{slot} does not fail over automatically: {why}; to start from the copy of {} ago, make sure that it is not \
-             running on {}, and run `muster service replace {slot} --confirm-lost`",
-            now.since(as_of),
-            host.name,
-            slot = view.slot
-        ))
-    };
-    state.services.keys().flat_map(|name| views(state, name, now)).filter_map(notice).collect()
 }
 
 /// Standbys for which a plan finds no host.

@@ -1,4 +1,4 @@
-//! The warnings of members, which notices, problems and metrics all show.
+//! The warnings of members, which a service's page, the problems and the metrics show.
 
 use muster_model::ids::Name;
 use muster_model::reason::Reason;

@@ -38,6 +38,7 @@ use crate::kind::{Kind, Layout, MemberFacts, Peer, ServiceFacts, ShutOut, rotate
 use crate::kinds;
 use crate::state::{Member, OperationKind, Phase, Service, State};
 use muster_model::ids::{MemberId, Name, Revision};
+use muster_model::spec::ReceiverSpec;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::Scheduling;
 
@@ -265,6 +266,11 @@ pub fn mass_failure_hold(state: &State) -> Option<String> {
              permanently lost, run `muster host release-hold`"
         )
     })
+}
+
+/// The receivers in use. The rehearsal of a recovery has none, because it would speak for the real platform.
+pub fn receivers(state: &State) -> impl Iterator<Item = (&Name, &ReceiverSpec)> {
+    state.spec().filter(|_| !entry::is_rehearsal(state)).into_iter().flat_map(|spec| &spec.notify)
 }
 
 /// Whether a slot may be filled. An exclusive slot requires that its previous member has stopped, or that an operator has

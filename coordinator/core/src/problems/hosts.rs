@@ -1,12 +1,13 @@
-//! The problems of hosts and coordinators.
-
-use std::net::SocketAddr;
+//! The problems of hosts.
 
 use muster_model::ids::Name;
 use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL, TRIAL_FAILED};
-use muster_model::view::{PlatformView, ProblemType, ProblemView};
+use muster_model::view::{Handling, ProblemType};
 
+use super::check::{Found, Platform, checks};
 use crate::facts::mass_failure_hold;
+use crate::placement::scheduler::not_encrypted;
+use crate::plan::telemetry::bridge;
 use crate::state::{Host, State};
 
 /// The id of a host's outage, whatever its type.
@@ -28,83 +29,132 @@ pub fn lost_by<'a>(state: &'a State, root: &Name) -> Option<&'a Host> {
         .max_by_key(|host| host.since)
 }
 
-pub fn all(state: &State, view: &PlatformView) -> Vec<ProblemView> {
-    let hold = mass_failure_hold(state);
-    let mut problems: Vec<_> =
-        state.hosts.values().filter(|host| has_failed(host)).map(|host| outage(host, hold.clone())).collect();
-    problems.extend(state.hosts.values().filter_map(full_disk));
-    problems.extend(state.hosts.values().filter_map(failed_trial));
-    problems.extend(crate::problems::holds::problems(state, view.at));
-    for one in view.coordinators.iter().filter(|one| one.voter && one.reachable == Some(false)) {
-        let address = one.endpoint.parse::<SocketAddr>().ok().map(|address| address.ip());
-        let host = state.hosts.values().find(|host| Some(host.address) == address);
-        let summary = format!("coordinator {} is unreachable", one.endpoint);
-        problems.extend(host.is_none_or(|host| !host.resting).then(|| ProblemView {
-            cause: host.filter(|host| has_failed(host)).map(id),
-            ..ProblemView::new(
-                ProblemType::CoordinatorDown,
-                "coordinator",
-                &one.endpoint,
-                summary,
-                "muster coordinator ls".to_owned(),
-            )
-        }));
-    }
-    problems
+fn explain(host: &Name) -> String {
+    format!("muster explain {host}")
 }
 
-fn outage(host: &Host, hold: Option<String>) -> ProblemView {
-    let name = host.name.as_str();
-    let (code, what, since, why) = match &host.impaired {
-        Some(impaired) => (ProblemType::HostImpaired, "impaired", host.since, impaired.cause.text()),
-        None if host.is_up() => {
-            (ProblemType::HostImpaired, "impaired", host.engine.1, "its Docker does not respond")
+checks!(
+    fn host(Platform { state, view, .. }: &Platform<'_>, found: &mut Found) {
+        for (host, shown) in state.hosts.values().zip(&view.hosts).filter(|(host, _)| has_failed(host)) {
+            let name = &host.name;
+            let (code, summary, since, why) = match &host.impaired {
+                Some(impaired) => {
+                    let condition = shown.conditions.iter().find(|it| it.code == impaired.cause.code());
+                    let why = condition.map_or_else(|| impaired.cause.text(), |it| &it.text);
+                    (ProblemType::HostImpaired, format!("host {name} is impaired"), host.since, why)
+                }
+                None if host.is_up() => {
+                    let why = "its members cannot be started, stopped or checked";
+                    (
+                        ProblemType::HostImpaired,
+                        format!("Docker on host {name} does not respond"),
+                        host.engine.1,
+                        why,
+                    )
+                }
+                None => {
+                    let why = "its agent sends no heartbeats; check that the server is running";
+                    (ProblemType::HostDown, format!("host {name} is down"), host.since, why)
+                }
+            };
+            found
+                .problem(code, name, summary, explain(name))
+                .urgent(true)
+                .since(since)
+                .details([why])
+                .details(mass_failure_hold(state));
         }
-        None => (
-            ProblemType::HostDown,
-            "down",
-            host.since,
-            "its agent sends no heartbeats; check that the server is running",
-        ),
-    };
-    ProblemView {
-        id: id(host),
-        urgent: true,
-        since: Some(since),
-        details: [why.to_owned()].into_iter().chain(hold).collect(),
-        ..ProblemView::new(
-            code,
-            "host",
-            name,
-            format!("host {name} is {what}"),
-            format!("muster explain {name}"),
-        )
     }
-}
 
-fn full_disk(host: &Host) -> Option<ProblemView> {
-    let condition =
-        host.conditions.iter().find(|it| [DISK_FULL, DISK_NEARLY_FULL].contains(&it.code.as_str()))?;
-    let (name, urgent) = (host.name.as_str(), condition.code == DISK_FULL);
-    let summary = format!("the disk of host {name} is {}full", if urgent { "" } else { "nearly " });
-    Some(ProblemView {
-        urgent,
-        details: vec![condition.text.clone()],
-        ..ProblemView::new(ProblemType::DiskFull, "disk", name, summary, "muster data ls".to_owned())
-    })
-}
+    fn disk(platform: &Platform<'_>, found: &mut Found) {
+        for Host { name, conditions, .. } in platform.state.hosts.values() {
+            let full = conditions.iter().find(|it| [DISK_FULL, DISK_NEARLY_FULL].contains(&it.code.as_str()));
+            let Some(condition) = full else { continue };
+            let urgent = condition.code == DISK_FULL;
+            let summary = format!("the disk of host {name} is {}full", if urgent { "" } else { "nearly " });
+            found
+                .problem(ProblemType::DiskFull, name, summary, "muster data ls")
+                .urgent(urgent)
+                .details([&condition.text]);
+        }
+    }
 
-fn failed_trial(host: &Host) -> Option<ProblemView> {
-    let (name, condition) = (host.name.as_str(), host.conditions.iter().find(|it| it.code == TRIAL_FAILED)?);
-    let summary = format!("containers do not work correctly on host {name}");
-    Some(ProblemView {
-        details: vec![condition.text.clone()],
-        ..ProblemView::new(
-            ProblemType::HostImpaired,
-            "trial",
-            name,
-            summary,
-            format!("muster explain {name}"),
-        )
-    })
-}
+    fn trial(platform: &Platform<'_>, found: &mut Found) {
+        for Host { name, conditions, .. } in platform.state.hosts.values() {
+            let Some(condition) = conditions.iter().find(|it| it.code == TRIAL_FAILED) else { continue };
+            let summary = format!("containers do not work correctly on host {name}");
+            found.problem(ProblemType::HostImpaired, name, summary, explain(name)).details([&condition.text]);
+        }
+    }
+
+    /// The conditions that the checks above do not report.
+    fn host_check(Platform { state, view, .. }: &Platform<'_>, found: &mut Found) {
+        for (host, shown) in state.hosts.values().zip(&view.hosts) {
+            let (name, impairment) = (&host.name, host.impaired.as_ref().filter(|_| has_failed(host)));
+            let is_reported = |code: &str| {
+                [DISK_FULL, DISK_NEARLY_FULL, TRIAL_FAILED].contains(&code)
+                    || impairment.is_some_and(|it| it.cause.code() == code)
+            };
+            for condition in shown.conditions.iter().filter(|it| !is_reported(&it.code)) {
+                found
+                    .advice(
+                        name,
+                        format!("host {name}: {}: {}", condition.code, condition.text),
+                        explain(name),
+                    )
+                    .id(format!("host-check/{}/{name}", condition.code));
+            }
+        }
+    }
+
+    fn host_joining(platform: &Platform<'_>, found: &mut Found) {
+        for host in platform.state.hosts.values().filter(|host| host.boot.is_none() && !host.is_up()) {
+            let name = &host.name;
+            found.advice(name, format!("host {name} has not connected"), explain(name)).since(host.since);
+        }
+    }
+
+    fn maintenance(platform: &Platform<'_>, found: &mut Found) {
+        for host in platform.state.hosts.values().filter(|host| host.is_in_maintenance()) {
+            let name = &host.name;
+            let (how, command) = match (host.resting, host.is_up()) {
+                (true, false) => ("is in maintenance, and down", explain(name)),
+                (true, true) => ("is in maintenance", format!("muster host uncordon {name}")),
+                (false, _) => ("is entering maintenance", explain(name)),
+            };
+            found.advice(name, format!("host {name} {how}"), command).handling(Handling::Planned);
+        }
+    }
+
+    /// Members are never moved for this.
+    fn unencrypted_host(Platform { state, .. }: &Platform<'_>, found: &mut Found) {
+        for (name, _) in
+            state.services.iter().filter(|(_, row)| row.parent.is_none() && row.spec.place.encrypted)
+        {
+            for (id, host) in &state.hosts {
+                let Some(why) = not_encrypted(host) else { continue };
+                let here = state.members_on(id).map(|(_, member)| member);
+                let here =
+                    here.filter(|member| member.is_planned() && state.root(&member.slot.service) == name);
+                let slots =
+                    here.map(|member| member.slot.to_string()).reduce(|all, slot| format!("{all}, {slot}"));
+                let Some(slots) = slots else { continue };
+                let summary =
+                    format!("{name} requires encrypted hosts, but host {} with {slots} is {why}", host.name);
+                found
+                    .advice(name, summary, "muster host ls")
+                    .id(format!("unencrypted-host/{name}/{}", host.name))
+                    .details(["see docs/guides/encryption-at-rest.md"]);
+            }
+        }
+    }
+
+    fn not_monitored(platform: &Platform<'_>, found: &mut Found) {
+        for (host, why) in bridge::left_out(platform.state) {
+            let name = &host.name;
+            found
+                .advice(name, format!("host {name} sends no metrics, logs or traces"), "muster host ls")
+                .details([why]);
+        }
+    }
+);

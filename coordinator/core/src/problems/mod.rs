@@ -1,66 +1,73 @@
-//! What is broken, since when and why. The console shows this list, and notifications report its changes.
+//! The one list of what is wrong, since when and why. The status, the console, `muster doctor`, the notifications and the metrics
+//! derive from it. Each file has the checks of one subject, and docs/reference/problems.md has a line for each check.
 
-pub(crate) mod clones;
-pub(crate) mod encryption;
-pub(crate) mod holds;
+mod backups;
+mod certificates;
+mod check;
+mod coordinators;
+mod gateways;
 mod hosts;
-mod left_behind;
-mod recovery;
+mod jobs;
+mod operations;
+mod receivers;
+mod repairs;
 mod services;
+mod updates;
+mod volumes;
 
-use muster_model::reason::Signal;
-use muster_model::view::{
-    OperationState, OperationView, PlatformView, ProblemType, ProblemView, operation_name,
-};
+pub use check::{Check, Entry, Level};
+pub use coordinators::quorum_lost;
 
+use muster_model::view::{Handling, PlatformView, ProblemView};
+
+use self::check::{Found, Platform};
 use crate::describe::certificates::Outside;
 use crate::state::State;
-use crate::state::format::FORMAT_5;
 
-/// The problems in `view`, which was built from `state`.
-#[must_use]
-pub fn all(state: &State, view: &PlatformView, outside: &Outside) -> Vec<ProblemView> {
-    let mut problems = hosts::all(state, view);
-    problems.extend(services::all(state, view));
-    let operations =
-        view.operations.iter().filter(|operation| operation.state == OperationState::NeedsOperator);
-    problems.extend(operations.map(|operation| paused(state, operation)));
-    problems.extend(recovery::all(state, view, outside));
-    problems.extend(clones::all(state, view.at));
-    problems.extend(left_behind::all(state));
-    problems.extend(crate::report::notifications::problems(state));
-    // An earlier coordinator would store their types as `other`.
-    if state.format >= FORMAT_5 {
-        problems.extend(view.updates.iter().filter_map(crate::updates::problem));
-        problems.extend(crate::updates::patching::problems(state, view.at));
-    }
-    // For a crash loop or a full disk, only its notification records a start.
-    for problem in &mut problems {
-        let announced = state.notifications.open.get(&problem.id).and_then(|open| open.problem.since);
-        problem.since = problem.since.or(announced);
-    }
-    problems
+/// The checks, in the order in which they run. One that looks up another's entries comes after it.
+pub fn checks() -> impl Iterator<Item = &'static Check> {
+    let subjects = [
+        coordinators::CHECKS,
+        hosts::CHECKS,
+        repairs::CHECKS,
+        services::CHECKS,
+        backups::CHECKS,
+        jobs::CHECKS,
+        operations::CHECKS,
+        gateways::CHECKS,
+        volumes::CHECKS,
+        certificates::CHECKS,
+        receivers::CHECKS,
+        updates::CHECKS,
+    ];
+    subjects.into_iter().flatten()
 }
 
-fn paused(state: &State, operation: &OperationView) -> ProblemView {
-    let OperationView { id, service, .. } = operation;
-    let summary = format!("operation {id} ({} of {service}) is paused", operation_name(&operation.kind));
-    ProblemView {
-        // A question is new even if the operation was already paused.
-        id: format!(
-            "{}/{id}",
-            if operation.has(Signal::NeedsConfirmation) { "question" } else { "operation" }
-        ),
-        urgent: !operation.has(Signal::HostUnavailable),
-        since: operation.log.last().map(|(at, _)| *at),
-        details: [operation.step.clone()].into_iter().chain(operation.remedy.clone()).collect(),
-        cause: hosts::lost_by(state, state.root(service)).map(hosts::id),
-        ..ProblemView::new(
-            ProblemType::OperationPaused,
-            "operation",
-            &id.to_string(),
-            summary,
-            format!("muster op watch {id}"),
-        )
+/// The list for `view`, which was built from `state`. The most serious entries come first.
+#[must_use]
+pub fn entries(state: &State, view: &PlatformView, outside: &Outside) -> Vec<Entry> {
+    let (platform, mut found) = (Platform { state, view, outside, now: view.at }, Found::default());
+    checks().for_each(|check| found.run(check, &platform));
+    let mut entries = found.entries;
+    // For a crash loop or a full disk, only its notification records a start.
+    for Entry { view, .. } in &mut entries {
+        view.since = view.since.or_else(|| state.notifications.open.get(&view.id)?.problem.since);
+    }
+    entries.sort_by_key(|it| {
+        (it.level == Level::Advice, it.view.handling == Handling::Planned, !it.view.urgent)
+    });
+    entries
+}
+
+/// Adds the list to `view`, which was built from `state`.
+#[must_use]
+pub fn complete(state: &State, view: PlatformView, outside: &Outside) -> PlatformView {
+    let entries = entries(state, &view, outside);
+    let of = |level| Vec::from_iter(entries.iter().filter(|it| it.level == level).map(|it| it.view.clone()));
+    PlatformView {
+        notices: entries.iter().map(|entry| &entry.view).map(ProblemView::line).collect(),
+        problems: of(Level::Problem),
+        advice: Some(of(Level::Advice)),
+        ..view
     }
 }

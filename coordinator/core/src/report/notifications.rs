@@ -2,13 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_model::ids::Name;
 use muster_model::observed::printable;
-use muster_model::spec::{ReceiverSpec, declared_secret};
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{Handling, Notification, ProblemType, ProblemView};
 
-use crate::facts::entry::is_rehearsal;
 use crate::state::State;
 use crate::state::notifications::{NotifyChange, OpenProblem};
 
@@ -18,34 +15,6 @@ const CLEAR: Millis = Millis::seconds(15);
 const BATCH_MAX: usize = 20;
 const DETAILS_MAX: usize = 12;
 const DETAIL_LEN_MAX: usize = 400;
-
-/// The receivers in use. The rehearsal of a recovery has none, because it would speak for the real platform.
-pub fn receivers(state: &State) -> impl Iterator<Item = (&Name, &ReceiverSpec)> {
-    state.spec().filter(|_| !is_rehearsal(state)).into_iter().flat_map(|spec| &spec.notify)
-}
-
-/// The receivers that fail.
-pub(crate) fn notices(state: &State) -> impl Iterator<Item = String> {
-    receivers(state).filter_map(|(name, ReceiverSpec { secret, .. })| {
-        if !state.secrets.contains_key(&declared_secret(secret)) {
-            return Some(format!("receiver {name} gets no notifications until you run `muster secret set {secret}`"));
-        }
-        let (error, waiting) = (state.notifications.errors.get(name)?, state.notifications.waiting(name).count());
-        Some(format!("receiver {name} is failing ({waiting} queued): {error}; check it with `muster notify test {name}`"))
-    })
-}
-
-/// The failures as problems, so that the other receivers report them.
-pub(crate) fn problems(state: &State) -> impl Iterator<Item = ProblemView> {
-    receivers(state).filter_map(|(name, _)| {
-        let (summary, command) =
-            (format!("receiver {name} is failing"), format!("muster notify test {name}"));
-        Some(ProblemView {
-            details: vec![state.notifications.errors.get(name)?.clone()],
-            ..ProblemView::new(ProblemType::ReceiverFailing, "receiver", name.as_str(), summary, command)
-        })
-    })
-}
 
 /// How long a problem must last before it is announced.
 const fn delay(code: ProblemType) -> Millis {

@@ -1,17 +1,18 @@
 //! `muster doctor`: what keeps a platform from being ready for production.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use muster_model::spec::{PlatformSpec, ReceiverKind, declared_secret};
 use muster_model::time::Millis;
-use muster_model::view::{FindingView, Handling, PlatformView, ProblemType};
+use muster_model::view::{FindingView, Handling, PlatformView, ProblemType, Severity};
 
-use crate::facts::layout_of;
+use crate::describe::entry::list;
+use crate::facts::{layout_of, receivers};
 use crate::kind::clone::CloneSettings;
 use crate::kinds::backup::{is_backup, method, why_no_method};
+use crate::kinds::gateway::{Settings, routes};
 use crate::model::program;
-use crate::report::notifications;
 use crate::review::what_if;
 use crate::state::{State, key_holders};
 
@@ -33,6 +34,7 @@ pub fn findings(state: &State, view: &PlatformView) -> Vec<FindingView> {
     let mut doctor = Doctor { state, spec, view, found: Vec::new() };
     doctor.problems();
     doctor.host_losses();
+    doctor.certificates();
     doctor.backups();
     doctor.receivers();
     doctor.precautions();
@@ -45,27 +47,23 @@ impl Doctor<'_> {
         self.found.push(FindingView { code: code.to_owned(), about, text, fix });
     }
 
+    /// Adds the list of `muster status`, except planned work and failovers, which have ended.
     fn problems(&mut self) {
-        for problem in self.view.problems.iter().filter(|it| it.handling != Handling::Planned) {
-            let code = match problem.code {
-                ProblemType::UpdatePending | ProblemType::Failover => continue,
+        let problems = self.view.problems.iter().map(|it| (it, "problem"));
+        let advice =
+            self.view.advice.iter().flatten().map(|it| (it, it.id.split('/').next().unwrap_or_default()));
+        for (entry, code) in problems.chain(advice).filter(|(it, _)| it.handling != Handling::Planned) {
+            let code = match entry.code {
+                ProblemType::Failover => continue,
+                ProblemType::UpdatePending => "pending-update",
                 ProblemType::PatchDue => "patch-due",
-                _ => "problem",
+                _ => code,
             };
-            self.add(code, &problem.about, &problem.summary, format!("run `{}`", problem.command));
+            self.add(code, &entry.about, entry.description(), format!("run `{}`", entry.command));
         }
-        for update in &self.view.updates {
+        // The more serious ones are problems.
+        for update in self.view.updates.iter().filter(|update| update.severity == Severity::Normal) {
             self.add("pending-update", update.name(), &update.reason, format!("run `{}`", update.command()));
-        }
-        for host in &self.view.hosts {
-            for condition in &host.conditions {
-                self.add(
-                    "host-check",
-                    &host.name,
-                    &condition.text,
-                    "`muster-agent doctor` on the host shows each check with its remedy",
-                );
-            }
         }
     }
 
@@ -94,7 +92,8 @@ impl Doctor<'_> {
             let fix = "give it members on other hosts, or its volumes a `standby` with `failover: automatic`";
             self.add("host-loss", name, text, fix);
         }
-        if self.view.coordinators.iter().filter(|one| one.voter).count() < 3 {
+        // With more hosts, the list of problems has this.
+        if self.state.hosts.len() <= 1 && self.view.coordinators.iter().filter(|one| one.voter).count() <= 1 {
             let text = "the loss of one coordinator would stop all repairs";
             self.add(
                 "coordinators",
@@ -102,6 +101,28 @@ impl Doctor<'_> {
                 text,
                 "run three: `muster host add --coordinator USER@HOST`",
             );
+        }
+    }
+
+    /// Without `acme`, a route gets a certificate from the platform's CA. One that asks for that is left out.
+    fn certificates(&mut self) {
+        for (gateway, _) in routes::gateways(self.spec).filter(|(_, spec)| Settings::of(spec).acme.is_none())
+        {
+            let all = Vec::from_iter(routes::served_by(self.spec, gateway).map(|(_, route)| route));
+            let is_chosen =
+                |host: &str| all.iter().any(|route| route.host == host && route.certificate.is_some());
+            let names = BTreeSet::from_iter(
+                all.iter().map(|route| route.host.as_str()).filter(|host| !is_chosen(host)),
+            );
+            if !names.is_empty() {
+                let text = format!(
+                    "browsers do not trust the platform's CA, which signs the certificate of {}",
+                    list(names)
+                );
+                let fix =
+                    "set `acme` on the gateway, or `certificate` on each route; see docs/services/gateway.md";
+                self.add("untrusted-certificate", gateway, text, fix);
+            }
         }
     }
 
@@ -148,9 +169,7 @@ impl Doctor<'_> {
     }
 
     fn receivers(&mut self) {
-        let all = Vec::from_iter(
-            notifications::receivers(self.state).filter(|(_, it)| it.kind != ReceiverKind::Heartbeat),
-        );
+        let all = Vec::from_iter(receivers(self.state).filter(|(_, it)| it.kind != ReceiverKind::Heartbeat));
         if all.is_empty() {
             let fix = "add a receiver under `notify:` in the spec; see docs/guides/notifications.md";
             self.add("no-receiver", &self.view.platform, "nobody is notified of problems", fix);

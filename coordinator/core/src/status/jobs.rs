@@ -7,7 +7,7 @@ use muster_model::view::{Health, HealthWord, JobResultView, JobView, ServiceView
 use crate::apply::run_end;
 use crate::facts::{jobs, prerequisites};
 use crate::reconcile::{awaited_prerequisite, launch_blocker};
-use crate::state::{Host, JobResult, Member, Phase, RunEnd, Service, State, Trigger};
+use crate::state::{Host, JobResult, Member, Phase, RunEnd, Service, State};
 
 /// Completes the view of a service.
 pub fn complete(state: &State, mut view: ServiceView, now: Timestamp) -> ServiceView {
@@ -98,27 +98,4 @@ pub fn condition(state: &State, member: &Member) -> Option<(&'static str, String
     }
     let seen = member.seen().filter(|seen| seen.ready && member.phase == Phase::Incoming);
     seen.map(|_| ("running", "takes over its slot after the soak time".to_owned()))
-}
-
-/// Failed runs that no paused rollout reports, and schedules that cannot be evaluated.
-pub fn notices(state: &State, now: Timestamp) -> Vec<String> {
-    let mut notices = Vec::new();
-    for (name, service) in state.services.iter().filter(|(_, row)| row.removing.is_none()) {
-        let Some(policy) = jobs::policy(service) else { continue };
-        let is_news = |last: &&JobResult| {
-            last.trigger != Trigger::Rollout && !last.end.is_success() && last.end != RunEnd::Cancelled
-        };
-        notices.extend(service.job.last.as_ref().filter(is_news).map(|last| {
-            let (ago, end) = (now.since(last.at), run_end(&last.end));
-            let hint =
-                if last.end.has_log() { format!("; see `muster logs {name}/1`") } else { String::new() };
-            format!("job {name} failed {ago} ago: it {end}{hint}")
-        }));
-        let unscheduled = policy.schedule.as_ref().filter(|_| service.job.next.is_none());
-        notices.extend(unscheduled.filter(|schedule| schedule.next(now).is_err()).map(|schedule| {
-            let schedule = schedule.as_str();
-            format!("job {name} is not scheduled: cannot evaluate `{schedule}`; install `tzdata` on the coordinators")
-        }));
-    }
-    notices
 }

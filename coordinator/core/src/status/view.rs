@@ -17,14 +17,11 @@ use crate::describe::creating::is_creating;
 use crate::facts::secrets::not_set;
 use crate::facts::settings;
 use crate::facts::survivability::promises;
-use crate::facts::{
-    child_peers, kind_of, mass_failure_hold, needed_secrets, peers_of, placed_layout, policy_of, restore,
-    service_facts,
-};
+use crate::facts::{child_peers, kind_of, peers_of, placed_layout, policy_of, restore, service_facts};
 use crate::kind::{Endpoint, ServiceFacts};
 use crate::placement::scheduler::choose;
 use crate::placement::shared_volumes::separated;
-use crate::reconcile::{held_updates, may_start, rests, surplus_status};
+use crate::reconcile::{may_start, rests, surplus_status};
 use crate::state::{DrillReport, FAILURE_KEY, Host, Impaired, Member, Operation, Phase, Service, State};
 use crate::status::detail::details;
 use crate::status::reason;
@@ -42,7 +39,6 @@ pub struct Local {
 #[must_use]
 pub fn platform(state: &State, local: &Local) -> Option<PlatformView> {
     let platform = state.platform.as_ref()?;
-    let updates = crate::updates::pending(state);
     Some(PlatformView {
         platform: platform.name.clone(),
         index: state.index,
@@ -53,12 +49,10 @@ pub fn platform(state: &State, local: &Local) -> Option<PlatformView> {
         operations: operations(state, false),
         backup: crate::describe::backups::platform(state, local.now).map(Box::new),
         drills: crate::describe::drill_schedules::views(state, local.now),
-        notices: notices(state, local)
-            .into_iter()
-            .chain(updates.iter().filter_map(crate::updates::security_notice))
-            .collect(),
+        notices: Vec::new(),
+        advice: None,
         problems: Vec::new(),
-        updates,
+        updates: crate::updates::pending(state),
         entry_points: crate::describe::entry::views(state),
         stale: None,
     })
@@ -305,7 +299,7 @@ fn endpoint_map(endpoints: Vec<Endpoint>) -> BTreeMap<String, Vec<String>> {
 }
 
 /// Why a service's members cannot be started or updated until an operator acts.
-fn held(state: &State, name: &Name) -> Vec<Reason> {
+pub(crate) fn held(state: &State, name: &Name) -> Vec<Reason> {
     let apart = separated(state, name).into_iter();
     let apart = apart.map(|(member, owner)| reason::volumes_on_other_host(&member.slot, &owner));
     let data = restore::hold(state, name).or_else(|| restore::incompleteness(state, name));
@@ -401,89 +395,4 @@ fn condition(
             (word, parts.join("; "))
         }
     }
-}
-
-/// Things an operator should know, the most serious first.
-fn notices(state: &State, local: &Local) -> Vec<String> {
-    let mut notices = Vec::new();
-    notices.extend(mass_failure_hold(state));
-    notices.extend(crate::problems::holds::notices(state, local.now));
-    for host in state.hosts.values() {
-        let Some(found) = &host.inventory else { continue };
-        notices.push(if found.is_empty() {
-            format!("host {}: waiting for its inventory after the recovery; nothing is stopped there until then", host.name)
-        } else {
-            format!(
-                "host {}: found members that are not in the spec: {}; nothing is stopped or placed there; to keep a service, run \
-                 `muster service adopt NAME`, otherwise see docs/troubleshooting/control-plane-recovery.md",
-                host.name,
-                found.join(", ")
-            )
-        });
-    }
-    for host in state.hosts.values().filter(|host| host.impaired.is_none()) {
-        if !host.is_up() {
-            let what = if host.boot.is_some() { "has been down" } else { "has not connected" };
-            notices.push(format!("host {} {what} for {}", host.name, local.now.since(host.since)));
-        } else if host.is_in_maintenance() {
-            let how = if host.resting { "is in maintenance" } else { "is entering maintenance" };
-            notices.push(format!("host {} {how}; end it with `muster host uncordon {0}`", host.name));
-        } else if !host.engine.0 && host.boot.is_some() {
-            let since = local.now.since(host.engine.1);
-            notices.push(format!("Docker on host {} has not responded for {since}", host.name));
-        }
-    }
-    for (id, op) in state.operations.iter().filter(|(_, op)| op.outcome.is_none()) {
-        if let Some(needs) = &op.needs_operator {
-            notices.push(format!("operation {id} ({}) is paused: {}", op.kind.title(), needs.reason));
-        }
-    }
-    notices.extend(held_updates(state).map(|name| {
-        format!("the update of {name} was stopped before all members were updated; resume it with `muster service update {name}`")
-    }));
-    for host in state.hosts.values() {
-        let lines = conditions(state, host)
-            .into_iter()
-            .map(|c| format!("host {}: {}: {}", host.name, c.code, c.text));
-        notices.extend(lines);
-    }
-    // `muster-backup` waits for every secret that its sidecars wait for, and a held owner for its children.
-    let repeats = |row: &Service| {
-        let is_held = |parent: &crate::state::ServiceParent| state.held.contains(&parent.owner);
-        row.parent.as_ref().is_some_and(|parent| policy_of(row).auxiliary || is_held(parent))
-    };
-    for (name, _) in state.services.iter().filter(|(_, row)| row.removing.is_none() && !repeats(row)) {
-        notices.extend(held(state, name).iter().map(|why| format!("{name} is waiting: {why}")));
-    }
-    notices.extend(state.services.keys().flat_map(|name| crate::describe::warnings::lines(state, name)));
-    notices.extend(crate::describe::standby::notices(state, local.now));
-    notices.extend(crate::describe::entry::notices(state));
-    notices.extend(crate::describe::routes::notices(state, local.now));
-    notices.extend(crate::status::jobs::notices(state, local.now));
-    notices.extend(crate::describe::backups::notices(state, local.now));
-    notices.extend(crate::describe::drill_schedules::notices(state, local.now));
-    notices.extend(crate::report::notifications::notices(state));
-    notices.extend(
-        crate::updates::patching::problems(state, local.now)
-            .into_iter()
-            .chain(crate::problems::clones::all(state, local.now))
-            .map(|it| format!("{}; run `{}`", it.summary, it.command)),
-    );
-    notices.extend(crate::problems::encryption::notices(state));
-    notices.extend(crate::plan::telemetry::bridge::notices(state));
-    let missing = needed_secrets(state);
-    if !missing.is_empty() {
-        notices.push(format!("generating secrets: {}", missing.join(", ")));
-    }
-    let voters = local.coordinators.iter().filter(|c| c.voter).count();
-    match voters {
-        0 | 3.. if voters % 2 == 1 || voters == 0 => {}
-        1 if state.hosts.len() <= 1 => {}
-        1 => notices.push("only one coordinator; add two more to tolerate the loss of one".to_owned()),
-        _ => notices.push(format!(
-            "{voters} coordinators tolerate no more failures than {}; use an odd number",
-            voters - 1
-        )),
-    }
-    notices
 }

@@ -371,18 +371,23 @@ fn an_app_is_backed_up_after_it_gains_a_member_or_a_volume() {
     }
 }
 
-#[test]
-fn the_warnings_of_a_backup_and_of_its_verification_are_shown() {
+pub(super) fn with_warning() -> World {
     let mut world = unverified(DB, &database());
-    let warnings = vec!["unlogged tables are restored empty: cache".to_owned()];
-    world.programs.backups.warnings.clone_from(&warnings);
+    world.programs.backups.warnings = vec!["unlogged tables are restored empty: cache".to_owned()];
     world.ask_backups(DB, BackupChange::Request { full: false });
     world.finish_backup(DB);
+    world
+}
+
+#[test]
+fn the_warnings_of_a_backup_and_of_its_verification_are_shown() {
+    let mut world = with_warning();
+    let warnings = world.programs.backups.warnings.clone();
     world.ask_backups(DB, BackupChange::RequestVerification { backup: None, awaited: true });
     world.run_until("it is verified", |state| is_idle(state, DB));
     let shown = world.shown(DB).backup.unwrap();
     assert_eq!(shown.last.unwrap().warnings, warnings);
     assert_eq!(shown.last_verified.unwrap().warnings, warnings);
-    let notices = crate::describe::backups::notices(&world.state, world.now);
-    assert!(matches!(&notices[..], [one] if one.ends_with(&warnings[0])), "{notices:?}");
+    let notices = world.shown_notices();
+    assert!(matches!(&notices[..], [one] if one.contains(&warnings[0])), "{notices:?}");
 }

@@ -86,24 +86,31 @@ fn kept_data_returns_as_a_clone_only_if_the_service_was_and_is_one() {
     assert_eq!([recalled(&daily, &json!({})), recalled(&json!({}), &daily)].map(|it| it.len()), [0, 0]);
 }
 
+/// Runs until the next hourly refresh has started. Returns its operation.
+fn next_refresh(world: &mut World) -> u64 {
+    world.now = world.now.after(Millis::seconds(3_600));
+    world.run_until("a refresh", |state| {
+        last_refresh(state, &name("auth-db")).is_some_and(|(_, it)| it.outcome.is_none())
+    });
+    last_refresh(&world.state, &name("auth-db")).unwrap().0.0
+}
+
+pub(super) fn with_failed_refresh() -> World {
+    let mut world = running(&with_clone(&json!({ "copy_of": "pg-main", "refresh": "hourly" })));
+    world.programs.backups.fail_stages = true;
+    next_refresh(&mut world);
+    world.run_for(Millis::seconds(60));
+    world
+}
+
 #[test]
 fn a_failed_refresh_is_a_problem_until_the_next_one() {
-    let mut world = running(&with_clone(&json!({ "copy_of": "pg-main", "refresh": "hourly" })));
-    let next = |world: &mut World| {
-        world.now = world.now.after(Millis::seconds(3_600));
-        world.run_until("a refresh", |state| {
-            last_refresh(state, &name("auth-db")).is_some_and(|(_, it)| it.outcome.is_none())
-        });
-        last_refresh(&world.state, &name("auth-db")).unwrap().0.0
-    };
+    let mut world = with_failed_refresh();
     let is_reported =
         |world: &World| status(&world.state).problems.iter().any(|it| it.id == "refresh/auth-db");
-    world.programs.backups.fail_stages = true;
-    next(&mut world);
-    world.run_for(Millis::seconds(60));
     assert!(refreshes(&world) == 1 && is_reported(&world));
     world.programs.backups.fail_stages = false;
-    let id = next(&mut world);
+    let id = next_refresh(&mut world);
     assert_eq!(world.await_swap(id), OperationState::Done);
     world.run_for(Millis::seconds(60));
     assert!(refreshes(&world) == 2 && !is_reported(&world) && world.state.kept.is_empty());

@@ -97,7 +97,7 @@ fn a_paused_rollback_does_not_block_a_removal() {
 }
 
 /// Only the host of the worker reports its image.
-fn prune(world: &mut World) {
+pub(super) fn prune(world: &mut World) {
     let own = members(&world.state, "worker")[0].host.clone();
     for (id, host) in &mut world.state.hosts {
         let facts = Arc::make_mut(&mut host.facts);

@@ -10,7 +10,6 @@ use super::{World, all_ready, host_id, name, spec};
 use crate::facts::layout_of;
 use crate::placement::scheduler::choose;
 use crate::state::command::CommandKind;
-use crate::status::view::{self, Local};
 
 fn report(world: &mut World, number: usize, encryption: Encryption) {
     let host = host_id(number);
@@ -37,8 +36,7 @@ fn a_service_and_its_children_go_to_encrypted_hosts_and_stay_there() {
     report(&mut world, 3, Encryption::NotEncrypted);
     world.run_for(Millis::seconds(60));
     assert_eq!(placed(&world), before);
-    let local = Local { now: world.now, ..Local::default() };
-    let notices = view::platform(&world.state, &local).unwrap().notices;
+    let notices = world.shown_notices();
     assert!(
         notices.iter().any(|it| it.starts_with("db requires encrypted hosts, but host vps-3 with db/1")),
         "{notices:?}"

@@ -39,8 +39,12 @@ fn outside(state: &State) -> Outside {
 }
 
 pub(super) fn status(state: &State) -> PlatformView {
-    let view = view::platform(state, &Local { now: state.at, ..Local::default() }).unwrap();
-    PlatformView { problems: problems::all(state, &view, &outside(state)), ..view }
+    status_at(state, state.at)
+}
+
+pub(super) fn status_at(state: &State, now: Timestamp) -> PlatformView {
+    let view = view::platform(state, &Local { now, ..Local::default() }).unwrap();
+    problems::complete(state, view, &outside(state))
 }
 
 /// The values of one label, in the series of a metric that are 1.
@@ -130,7 +134,7 @@ fn a_warning_is_a_notice_a_problem_a_series_and_one_event_and_resets_no_timer() 
     let before = timers(&world.state);
     assert_eq!([(); 2].map(|()| report(&mut world, "web", killed)), [1, 0]);
     let view = status(&world.state);
-    assert!(view.notices.iter().any(|it| it.starts_with("web/1 on ") && it.contains("lack of memory")));
+    assert!(view.notices.iter().any(|it| it.contains("web/1 on ") && it.contains("lack of memory")));
     assert!(view.problems.iter().any(|it| it.code == ProblemType::OutOfMemory));
     assert_eq!(series(&world.state, "muster_member_warning", "warning"), ["out-of-memory"]);
     assert_eq!(world.state.events.iter().filter(|event| event.code == "out-of-memory").count(), 1);

@@ -116,7 +116,7 @@ impl World {
     fn left_behind(&self) -> Vec<ProblemView> {
         let view = view::platform(&self.state, &Local { now: self.now, ..Local::default() }).unwrap();
         let outside = Outside { now: self.now, ca_expires: None, certificate_life: Millis::seconds(86_400) };
-        let mut all = problems::all(&self.state, &view, &outside);
+        let mut all = problems::complete(&self.state, view, &outside).problems;
         all.retain(|problem| problem.code == ProblemType::WritesLeftBehind);
         all
     }

@@ -72,6 +72,7 @@ mod platform_metrics;
 mod platform_snapshots;
 mod ports;
 mod previews;
+mod problem_list;
 mod procedures;
 mod properties;
 mod rebuilding;

@@ -23,10 +23,21 @@ fn set_receivers(world: &mut World, receivers: serde_json::Value) {
     }));
 }
 
+pub(super) fn add_receiver(world: &mut World) {
+    set_receivers(world, json!({ "team": { "kind": "slack", "secret": "url" } }));
+    let secret = muster_model::spec::declared_secret(&name("url"));
+    world.must(CommandKind::PutSecret {
+        name: secret,
+        sealed: "x".to_owned(),
+        replaces: 0,
+        certificate: None,
+    });
+}
+
 /// PostgreSQL with a receiver; its primary; and the number of a replica's host.
 fn watched() -> (World, MemberId, usize) {
     let (mut world, primary) = upgraded();
-    set_receivers(&mut world, json!({ "team": { "kind": "slack", "secret": "url" } }));
+    add_receiver(&mut world);
     let other = (1..=3).find(|number| host_id(*number) != world.state.members[&primary].host).unwrap();
     (world, primary, other)
 }
@@ -41,8 +52,11 @@ fn changes(world: &mut World, seconds: u64) -> Vec<NotifyChange> {
     let check = |_| {
         world.now = world.now.after(Millis::seconds(2));
         let view = view::platform(&world.state, &Local { now: world.now, ..Local::default() }).unwrap();
-        let change =
-            tracker.check(&world.state, &problems::all(&world.state, &view, &outside(world)), world.now)?;
+        let change = tracker.check(
+            &world.state,
+            &problems::complete(&world.state, view, &outside(world)).problems,
+            world.now,
+        )?;
         world.must(CommandKind::Notify(Box::new(change.clone())));
         Some(change)
     };
@@ -129,7 +143,9 @@ fn a_crash_loop_is_one_message_without_its_log() {
     assert_eq!(messages(&mut world, 300), ["+CrashLoop"]);
     assert!(!json!(world.state.notifications).to_string().contains("private"));
     let view = view::platform(&world.state, &Local { now: world.now, ..Local::default() }).unwrap();
-    assert!(problems::all(&world.state, &view, &outside(&world)).iter().all(|it| it.since.is_some()));
+    assert!(
+        problems::complete(&world.state, view, &outside(&world)).problems.iter().all(|it| it.since.is_some())
+    );
 }
 
 #[test]
@@ -160,7 +176,12 @@ fn late_backups_overdue_drills_and_expiring_certificates_are_problems() {
     let types = |days: u64| {
         let outside =
             Outside { ca_expires: Some(world.now.after(Millis::seconds(days * 86_400))), ..outside(&world) };
-        Vec::from_iter(problems::all(&world.state, &view, &outside).iter().map(|problem| problem.code))
+        Vec::from_iter(
+            problems::complete(&world.state, view.clone(), &outside)
+                .problems
+                .iter()
+                .map(|problem| problem.code),
+        )
     };
     assert_eq!(types(15), [ProblemType::Backup, ProblemType::Drill]);
     assert_eq!(types(13), [ProblemType::Backup, ProblemType::Drill, ProblemType::Certificate]);

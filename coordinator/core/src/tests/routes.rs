@@ -7,7 +7,7 @@ use muster_model::time::{Millis, Timestamp};
 use serde_json::{Value, json};
 
 use super::{World, all_ready, name};
-use crate::describe::routes::{details, notices};
+use crate::describe::routes::details;
 use crate::plan::certificates::gateway::{self as needs, Job, Work};
 use crate::plan::{published, routing, secret_names};
 use crate::state::command::CommandKind;
@@ -92,7 +92,7 @@ fn an_unset_or_invalid_secret_disables_only_its_route() {
         json!({ "host": "a.test", "port": 80, "path": "/admin", "basic_auth": { "secret": "staff" } });
     let mut world = platform(&json!([{ "host": "a.test", "port": 80 }, admin]));
     assert!(status(&world).contains("a.test -> web:80: 2 backends"), "{}", status(&world));
-    assert!(notices(&world.state, world.now)[0].contains("run `muster secret set staff`"));
+    assert!(world.shown_notices()[0].contains("run `muster secret set staff`"));
 
     let set = |world: &mut World, replaces| {
         let name = declared_secret(&name("staff"));
@@ -131,7 +131,7 @@ fn acme_backs_off_renews_and_keeps_an_unused_certificate() {
         (world.now, attempts) = (retry, attempts + 1);
     }
     assert_eq!(attempts, 5);
-    assert!(notices(&world.state, world.now)[0].contains("ACME failed: it failed"));
+    assert!(world.shown_notices()[0].contains("ACME failed: it failed"));
     let (day, before) = (Millis(24 * HOUR.0), world.now);
     assert_eq!(fail(&mut world, &order, Some(day)), Some(before.after(day)));
 
@@ -144,8 +144,13 @@ fn acme_backs_off_renews_and_keeps_an_unused_certificate() {
     assert!(status(&world).contains("certificate for a.test: issued by Test CA, expires in "));
     assert_eq!(needs::acme_jobs(&world.state, world.now), []);
     assert_eq!(needs::acme_jobs(&world.state, renew), std::slice::from_ref(&order));
-    let expiry_notices =
-        |now| notices(&world.state, now).iter().filter(|line| line.contains("expires in")).count();
+    let expiry_notices = |now| {
+        super::health::status_at(&world.state, now)
+            .notices
+            .iter()
+            .filter(|line| line.contains("expires in"))
+            .count()
+    };
     assert_eq!((expiry_notices(renew), expiry_notices(Timestamp(expires.0 - day.0))), (0, 1));
 
     apply(&mut world, &json!([]));

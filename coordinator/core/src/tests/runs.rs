@@ -142,7 +142,7 @@ impl World {
     }
 
     pub fn shown_notices(&self) -> Vec<String> {
-        view::platform(&self.state, &Local { now: self.now, ..Local::default() }).unwrap().notices
+        super::health::status_at(&self.state, self.now).notices
     }
 
     /// The number of the host of a service's first member.

@@ -27,7 +27,7 @@ fn upgrade_agent(world: &mut World, number: usize) {
 }
 
 /// The first `upgraded` of the hosts have a current agent.
-fn platform(hosts: usize, upgraded: usize, mut services: Value) -> World {
+pub(super) fn platform(hosts: usize, upgraded: usize, mut services: Value) -> World {
     let mut world = World::new(hosts);
     world.must(CommandKind::RaiseFormat { to: STATE_FORMAT });
     world.must(CommandKind::NameCoordinator { node: 1, name: name("first") });
@@ -131,7 +131,8 @@ fn hosts_beyond_the_blocks_of_monnet_are_named_and_nothing_is_handed_back_and_fo
     let mut world = platform(17, 17, json!({}));
     assert_eq!(instances(&world.state, "muster-agent").len(), 16);
     assert_eq!(world.lead(), 0);
-    let notices = bridge::notices(&world.state);
+    let notices =
+        Vec::from_iter(world.shown_notices().into_iter().filter(|it| it.contains("sends no metrics")));
     assert!(notices.len() == 1 && notices[0].contains("vps-17"), "{notices:?}");
 }
 

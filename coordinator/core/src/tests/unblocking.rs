@@ -420,11 +420,8 @@ fn a_stopped_update_blocks_the_updates_after_it() {
 fn status_shows_a_stopped_update_while_it_is_incomplete() {
     let mut world = World::with_postgres();
     let told = |state: &State| {
-        let view = crate::status::view::platform(state, &crate::status::view::Local::default()).unwrap();
-        view.notices
-            .iter()
-            .filter(|line| line.contains("resume it with `muster service update pg-main`"))
-            .count()
+        let view = super::health::status(state);
+        view.notices.iter().filter(|line| line.contains("run `muster service update pg-main`")).count()
     };
     let stop = |state: &mut State, stopped: bool| {
         let row = state.services.get_mut(&name("pg-main")).unwrap();

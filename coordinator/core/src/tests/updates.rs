@@ -52,7 +52,7 @@ fn a_vulnerable_image_is_a_problem_and_is_replaced_within_its_registry() {
         status(&world.state)
             .notices
             .iter()
-            .any(|it| it.starts_with("security: proxy") && it.contains("CVE-"))
+            .any(|it| it.contains("proxy/image is pending (security)") && it.contains("CVE-"))
     );
     world.take_update("proxy/image");
     assert_eq!(world.problems_of(ProblemType::UpdatePending), ["proxy/image"], "its member still runs it");
@@ -114,7 +114,7 @@ fn an_existing_s3_service_gets_the_fix_for_policy_conditions_only_as_updates() {
 }
 
 /// A database with a build of Muster 0.3, and a host with a security update.
-fn unpatched() -> World {
+pub(super) fn unpatched() -> World {
     let mut world = running(
         FORMAT_5,
         json!({ "db": { "kind": "postgres", "version": "17", "defaults": 2, "query_statistics": true } }),

@@ -10,7 +10,7 @@ mod settings;
 
 use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
-use muster_model::view::{Cost, Diagnostic, PlanView, ProblemType, ProblemView, Severity, Topic, UpdateView};
+use muster_model::view::{Cost, Diagnostic, PlanView, Severity, Topic, UpdateView};
 use muster_spec::{Parsed, Places};
 
 use crate::facts::{jobs, policy_of};
@@ -94,7 +94,7 @@ pub(crate) fn review(after: &State, plan: &mut PlanView) {
             _ if view.code == newer_settings::DEFAULTS => DEFAULTS,
             _ => CORRECTIONS,
         };
-        plan.warnings.extend(security_notice(&view));
+        plan.warnings.extend(security_warning(&view));
         plan.note(
             topic,
             format!("{} ({}, {}): {}", view.name(), view.severity.label(), view.terms(), view.reason),
@@ -102,8 +102,8 @@ pub(crate) fn review(after: &State, plan: &mut PlanView) {
     }
 }
 
-/// For the notices of a status and the warnings of a plan, which are all that clients of Muster 0.3 read.
-pub(crate) fn security_notice(update: &UpdateView) -> Option<String> {
+/// For the warnings of a plan, which are all that clients of Muster 0.3 read.
+fn security_warning(update: &UpdateView) -> Option<String> {
     let service = update.service.as_ref().filter(|_| update.severity == Severity::Security)?;
     Some(format!("security: {service}: {}; update it with `{}`", update.reason, update.command()))
 }
@@ -121,22 +121,6 @@ pub fn exists(state: &State, name: &str) -> bool {
             .chain(images::codes())
             .chain([manifests::CODE])
             .any(|it| it == code)
-    })
-}
-
-pub(crate) fn problem(update: &UpdateView) -> Option<ProblemView> {
-    (update.severity != Severity::Normal).then(|| {
-        let summary = format!("the update {} is pending ({})", update.name(), update.severity.label());
-        ProblemView {
-            details: vec![update.reason.clone(), format!("cost: {}", update.terms())],
-            ..ProblemView::new(
-                ProblemType::UpdatePending,
-                "update",
-                &update.name(),
-                summary,
-                update.command(),
-            )
-        }
     })
 }
 

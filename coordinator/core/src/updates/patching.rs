@@ -1,24 +1,17 @@
-//! What `muster patch` has to do: the age of Muster's images, and the hosts' pending packages.
-
-use std::collections::BTreeMap;
+//! The builds of Muster's own images, which `muster patch` renews.
 
 use muster_model::ids::Name;
 use muster_model::image::pin::{Content, tag_digits};
 use muster_model::image::query::Build;
 use muster_model::image::reference::Reference;
 use muster_model::packages::Packages;
-use muster_model::time::{Millis, Timestamp};
-use muster_model::view::{BuildView, OwnImageView, ProblemType, ProblemView};
+use muster_model::view::{BuildView, OwnImageView};
 
 use crate::facts::jobs;
 use crate::images::{Need, Survey, needs};
 use crate::reconcile::turn_of;
-use crate::state::{Host, Member, Rendering, State};
+use crate::state::{Member, Rendering, State};
 use crate::updates::image_cost;
-
-/// A weekly `muster patch` stays below this.
-const PENDING_MAX: Millis = Millis::days(8);
-const LISTS_AGE_MAX: Millis = Millis::days(30);
 
 /// The build that a member runs, if it is one of Muster's own images and its host has reported it.
 pub(crate) fn build_of<'a>(state: &'a State, member: &Member, rendering: &Rendering) -> Option<&'a Build> {
@@ -28,41 +21,8 @@ pub(crate) fn build_of<'a>(state: &'a State, member: &Member, rendering: &Render
     state.hosts.get(&member.host)?.facts.builds.get(&tag_digits(content.id()?))
 }
 
-pub(crate) fn problems(state: &State, now: Timestamp) -> Vec<ProblemView> {
-    let images =
-        state.members.values().filter(|member| member.started && member.is_planned()).filter_map(|member| {
-            let rendering =
-                member.rendering.as_ref().filter(|_| is_permanent(state, &member.slot.service))?;
-            let (image, build) = (&rendering.rendered.image, build_of(state, member, rendering)?);
-            build.is_old(now).then(|| {
-                (image.as_str(), format!("{image} was built {} days ago", now.since(build.at).in_days()))
-            })
-        });
-    let hosts = state.hosts.values().filter_map(|host| Some((host.name.as_str(), overdue(host, now)?)));
-    let problem = |(about, summary)| {
-        ProblemView::new(ProblemType::PatchDue, "patch", about, summary, "muster patch".to_owned())
-    };
-    BTreeMap::from_iter(images.chain(hosts)).into_iter().map(problem).collect()
-}
-
-fn overdue(host: &Host, now: Timestamp) -> Option<String> {
-    let (name, packages) = (&host.name, host.facts.packages.as_ref()?);
-    let days =
-        packages.since.map(|since| now.since(since)).filter(|age| *age >= PENDING_MAX).map(Millis::in_days);
-    Some(match (days, packages.security) {
-        (Some(days), 0) => format!("host {name} has needed a reboot for {days} days"),
-        (Some(days), count) => {
-            format!("host {name} has had security updates pending for {days} days ({count} now)")
-        }
-        (None, _) if now.since(packages.listed) < LISTS_AGE_MAX => return None,
-        (None, _) => format!(
-            "the security updates of host {name} are unknown: apt fails there, or its lists are over 30 days old"
-        ),
-    })
-}
-
 /// A job follows the image of its app, and a drill's writer the latest build.
-fn is_permanent(state: &State, service: &Name) -> bool {
+pub(crate) fn is_permanent(state: &State, service: &Name) -> bool {
     state.services.get(service).is_some_and(|row| row.internal.is_none() && jobs::policy(row).is_none())
 }
 

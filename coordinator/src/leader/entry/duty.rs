@@ -51,7 +51,8 @@ pub enum Wanted {
     Addresses {
         resolver: Option<String>,
         names: Vec<String>,
-        right: BTreeSet<IpAddr>,
+        /// Absent behind a proxy, whose addresses are unknown. A name then only needs a record.
+        right: Option<BTreeSet<IpAddr>>,
         /// The managed zone, and the names in it that Muster has published.
         managed: Option<(String, Vec<String>)>,
     },
@@ -174,7 +175,7 @@ fn assignment(state: &State, point: &EntryPoint<'_>) -> Option<Wanted> {
 }
 
 fn addresses(state: &State, point: &EntryPoint<'_>) -> Option<Wanted> {
-    let is_public = !is_rehearsal(state) && !point.is_proxied() && simulated::world().is_none();
+    let is_public = !is_rehearsal(state) && simulated::world().is_none();
     point.members().find(|member| is_public && serves(state, member))?;
     // A query for a name that is about to be created would put its absence into the resolver's cache.
     point.is_published().then_some(())?;
@@ -186,7 +187,8 @@ fn addresses(state: &State, point: &EntryPoint<'_>) -> Option<Wanted> {
             .map(|dns| (dns.zone.clone(), Vec::from_iter(point.managed_names()))),
         resolver: point.settings.entry.resolver.clone(),
         names: point.route_names().into_iter().map(str::to_owned).collect(),
-        right: point.all_addresses().into_iter().map(IpAddr::V4).chain(ipv6).collect(),
+        right: (!point.is_proxied())
+            .then(|| point.all_addresses().into_iter().map(IpAddr::V4).chain(ipv6).collect()),
     })
 }
 
@@ -215,7 +217,7 @@ impl Leader {
                     // The resolver would cache the absence of a new name. One that does not appear is reported.
                     propagation::wait(&resolver, zone, (published, None), false).await.ok();
                 }
-                self.check(gateway, &resolver, names, right).await
+                self.check(gateway, &resolver, names, right.as_ref()).await
             }
             Wanted::Candidates { api, secret, hosts, assignments, .. } => {
                 let found =
@@ -280,12 +282,15 @@ impl Leader {
         gateway: &Name,
         resolver: &Resolver,
         names: &[String],
-        right: &BTreeSet<IpAddr>,
+        right: Option<&BTreeSet<IpAddr>>,
     ) -> Result<()> {
         let mut results = BTreeMap::new();
         for name in names {
-            let Ok(found) = resolver.addresses(&name.replace('*', "muster-check")).await else { continue };
-            let wrong: BTreeSet<IpAddr> = found.difference(right).take(ADDRESSES_MAX).copied().collect();
+            let Ok(found) = resolver.visible_addresses(&name.replace('*', "muster-check")).await else {
+                continue;
+            };
+            let wrong: BTreeSet<IpAddr> =
+                found.difference(right.unwrap_or(&found)).take(ADDRESSES_MAX).copied().collect();
             results.insert(name, (found.is_empty() || !wrong.is_empty()).then_some(wrong));
         }
         self.record_entry(gateway, |entry| {

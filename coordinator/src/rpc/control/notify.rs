@@ -1,7 +1,7 @@
 //! `muster notify test`.
 
 use futures::future::join_all;
-use muster_core::report::notifications::receivers;
+use muster_core::facts::receivers;
 use muster_core::state::command::CommandKind;
 use muster_core::state::notifications::NotifyChange;
 use muster_model::view::DeliveryView;

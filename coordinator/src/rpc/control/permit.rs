@@ -99,6 +99,7 @@ impl Permit {
             view.services.retain(|service| self.covers(&service.name));
             view.operations.retain(|operation| self.covers(&operation.service));
             view.updates.clear();
+            view.advice = Some(Vec::new());
             (view.backup, view.drills, view.notices, view.problems, view.entry_points) = Default::default();
         }
     }

@@ -107,7 +107,11 @@ async fn a_failing_receiver_delays_no_other_and_catches_up_under_the_next_leader
         assert_eq!(receiver.gets("/heartbeat", "").await, "");
         until("both failures in the status", async || {
             let notices = cluster.status(0).await.notices;
-            (notices.iter().filter(|notice| notice.contains("is failing (1 queued)")).count() == 2)
+            (notices
+                .iter()
+                .filter(|notice| notice.contains("is failing") && notice.contains("; 1 queued"))
+                .count()
+                == 2)
                 .then_some(())
                 .ok_or(notices)
         })

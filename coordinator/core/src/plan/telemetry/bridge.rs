@@ -59,20 +59,16 @@ pub fn free_blocks(state: &State) -> impl Iterator<Item = Ipv4Net> {
     subnet.into_iter().flat_map(addresses::blocks).filter(is_free)
 }
 
-/// One line for each host that is left out of monitoring.
-#[must_use]
-pub fn notices(state: &State) -> Vec<String> {
-    if !is_needed(state) {
-        return Vec::new();
-    }
-    let line = |(id, host): (&HostId, &Host)| {
+/// The hosts that are left out of monitoring, each with the reason.
+pub fn left_out(state: &State) -> impl Iterator<Item = (&Host, &'static str)> {
+    let hosts = is_needed(state).then_some(&state.hosts).into_iter().flatten();
+    hosts.filter_map(|(id, host)| {
         let why = match is_able(host) {
             false if host.facts.agent_version.is_empty() => return None,
             false => "its agent is older than 0.2.0",
             true if address(state, id).is_some() || free_blocks(state).next().is_some() => return None,
-            true => "network monnet has no free address block; see docs/guides/metrics.md#limits",
+            true => "network monnet has no free address block; see docs/services/monitoring.md#limits",
         };
-        Some(format!("host {} sends no metrics, logs or traces: {why}", host.name))
-    };
-    state.hosts.iter().filter_map(line).collect()
+        Some((host, why))
+    })
 }

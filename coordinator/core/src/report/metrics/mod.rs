@@ -6,9 +6,9 @@ mod platform;
 mod services;
 mod site;
 
-pub(crate) use services::is_rolling;
-
 use muster_model::time::Timestamp;
+use muster_model::view::{Handling, PlatformView};
+use serde_json::json;
 
 use crate::describe::certificates::{self, Outside};
 use crate::state::State;
@@ -48,6 +48,33 @@ pub fn platform(state: &State, outside: &Outside) -> Vec<Sample> {
         );
         if let Some(renews) = certificate.renews {
             of.time("muster_certificate_renewal_timestamp_seconds", "When its renewal is due.", renews);
+        }
+    }
+    samples.0
+}
+
+/// One series for each problem and each piece of advice in a status.
+#[must_use]
+pub fn problems(view: &PlatformView) -> Vec<Sample> {
+    let mut samples = Samples(Vec::new());
+    for (level, entries) in
+        [("problem", &view.problems[..]), ("advice", view.advice.as_deref().unwrap_or_default())]
+    {
+        for entry in entries.iter().filter(|entry| entry.handling != Handling::Planned) {
+            let (code, urgent) = (json!(entry.code), entry.urgent.to_string());
+            let code = code.as_str().unwrap_or_default();
+            let labels = [
+                ("id", entry.id.as_str()),
+                ("code", code),
+                ("about", &entry.about),
+                ("level", level),
+                ("urgent", &urgent),
+            ];
+            samples.with(&labels).flag(
+                "muster_problem",
+                "Present while `muster status` lists this entry.",
+                true,
+            );
         }
     }
     samples.0

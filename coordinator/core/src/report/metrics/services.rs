@@ -7,12 +7,12 @@ use muster_model::time::Timestamp;
 use muster_model::view::ServiceView;
 
 use super::Samples;
-use crate::apply::PLATFORM;
+use crate::describe::planned::is_rolling;
 use crate::describe::warnings;
 use crate::facts::{jobs, kind_of, service_facts, survivability};
 use crate::kind::{Kind, ServiceFacts, parts};
 use crate::model::program;
-use crate::state::{OperationKind, RunEnd, Service, State};
+use crate::state::{RunEnd, Service, State};
 use crate::status::view::{self, Local};
 
 const HEALTH_WORDS: [&str; 7] = ["healthy", "degraded", "critical", "down", "unknown", "creating", "stopped"];
@@ -136,20 +136,6 @@ fn add_members(samples: &mut Samples, kind: &dyn Kind, facts: &ServiceFacts<'_>)
             }
         }
     }
-}
-
-/// Whether members are being stopped on purpose. Drills and repairs do not count, and neither does a paused operation.
-pub fn is_rolling(state: &State, name: &Name) -> bool {
-    state.holder(name).is_some_and(|(_, operation)| {
-        let is_planned = match &operation.kind {
-            OperationKind::Drill(_) => false,
-            OperationKind::Procedure(_) => operation.actor != PLATFORM,
-            // A drain replaces a member whose host is up; a repair, one whose host is lost.
-            OperationKind::Replace { .. } => state.hosts.values().all(|host| host.is_up() || host.resting),
-            _ => true,
-        };
-        is_planned && operation.needs_operator.is_none()
-    })
 }
 
 /// The members that a majority needs besides the arbitrators that are ready.

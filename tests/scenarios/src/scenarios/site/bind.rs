@@ -1,4 +1,5 @@
-//! BIND as the primary name server of `example.test`, on the testbed's network and without recursion.
+//! BIND as the primary name server of `example.test`, on the testbed's network and without recursion. It responds with
+//! SERVFAIL for `broken.test`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -45,10 +46,13 @@ impl Bind {
             dir.join("zone"),
             format!("$TTL 5\n@ SOA ns ops 1 60 60 600 5\n@ NS ns\nns A {ip}\n{name}. A {foreign}\n"),
         )?;
+        fs::write(dir.join("top"), "$TTL 5\n@ SOA ns.example ops 1 60 60 600 5\n@ NS ns.invalid.\n")?;
         let config = format!(
             r#"include "muster"; controls {{ }};
             options {{ listen-on port {} {{ {ip}; }}; listen-on-v6 {{ none; }}; pid-file none; session-keyfile none;
                 recursion no; notify no; dnssec-validation no; }};
+            zone "test" {{ type primary; file "top"; }};
+            zone "broken.test" {{ type primary; file "missing"; }};
             zone "example.test" {{ type primary; file "zone"; update-policy {{ grant muster zonesub A AAAA TXT; }}; }};"#,
             address.port()
         );
@@ -74,6 +78,21 @@ impl Bind {
             .output()?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(())
+    }
+
+    /// Replaces the A records of a name, as its owner would.
+    pub fn set(&self, name: &str, addresses: &[Ipv4Addr]) -> Result<()> {
+        let mut script = format!(
+            "server {} {}\nzone example.test\ndelete {name} A\n",
+            self.address.ip(),
+            self.address.port()
+        );
+        script.extend(addresses.iter().map(|address| format!("add {name} {TTL} A {address}\n")));
+        fs::write(self.dir.join("update"), script + "send\n")?;
+        let output =
+            Command::new("nsupdate").args(["-k", "muster", "update"]).current_dir(&self.dir).output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        self.wait_for(name, addresses)
     }
 
     /// The value of a gateway's `entry`.

@@ -94,6 +94,7 @@ pub fn run(platform: &Platform) -> Result<Value> {
         bind.wait_for(FOREIGN.0, &[FOREIGN.1])
     })?;
     remove(platform, &["shop", "closed", "edge"])?;
+    super::unreachable::run(platform, &bind, &pebble)?;
     Ok(json!({ "restart_gap_s": planned.longest_gap.as_secs_f64() }))
 }
 

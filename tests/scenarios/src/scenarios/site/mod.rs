@@ -6,6 +6,7 @@ mod health;
 mod imported;
 mod ipv6;
 mod standby;
+mod unreachable;
 mod visitor;
 pub mod volumes;
 
@@ -23,7 +24,7 @@ use crate::suite::{Effect, Scenario, Tier};
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "entry-dns",
-        what: "BIND's records follow the gateways and leave foreign ones alone; DNS-01 issues a wildcard; apps reach the public name; route options work",
+        what: "BIND's records follow the gateways and leave foreign ones alone; DNS-01 issues a wildcard; apps reach the public name; route options work; a closed port 80 and a wrong A record fail `doctor` and reach a receiver",
         images: &["traefik"],
         runs: 3,
         act: entry::run,

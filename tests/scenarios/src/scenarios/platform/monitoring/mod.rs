@@ -3,7 +3,7 @@
 
 pub mod dashboards;
 pub mod prometheus;
-mod receivers;
+pub mod receivers;
 mod rules;
 
 use std::collections::BTreeSet;
