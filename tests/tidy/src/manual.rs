@@ -101,13 +101,17 @@ mod tests {
     #[test]
     fn every_page_of_the_latest_release_exists_or_redirects() {
         let mut git = std::process::Command::new("git");
-        let listing = git.current_dir(root()).args(["ls-tree", "-r", "--name-only", "8baed2e3:docs"]).output().unwrap();
+        let listing =
+            git.current_dir(root()).args(["ls-tree", "-r", "--name-only", "8baed2e3:docs"]).output().unwrap();
         if !listing.status.success() {
             return println!("SKIPPED: the pages of the latest release: this clone lacks its commit");
         }
         let (docs, listing) = (root().join("docs"), String::from_utf8(listing.stdout).unwrap());
         let site = std::fs::read_to_string(docs.join("site/book.toml")).unwrap();
-        let removed = listing.lines().filter(|page| !docs.join(page).exists()).filter_map(|page| page.strip_suffix(".md"));
+        let removed = listing
+            .lines()
+            .filter(|page| !docs.join(page).exists())
+            .filter_map(|page| page.strip_suffix(".md"));
         for page in removed {
             let target = site.lines().find_map(|line| line.strip_prefix(&format!("\"/{page}.html\" = ")));
             let target = target.unwrap_or_else(|| panic!("add a redirect for {page} to docs/site/book.toml"));

@@ -142,7 +142,7 @@ fn of_hosts(check: &str) -> Option<Case> {
         }),
         "not-monitored" => Case::of(super::scraping::platform(17, 17, json!({}))),
         "inventory" => Case::changed(web(), |world| host(world).inventory = Some(vec!["old/1".to_owned()])),
-        "outage-wait" => Case::changed(World::with_redis(1, [11, 21, 31]), |world| {
+        "outage-wait" => Case::changed(stored("state-4-site.json"), |world| {
             let now = world.now;
             world.state.hosts.values_mut().for_each(|host| host.awaited_since = Some(now));
         }),
