@@ -27,7 +27,7 @@ fn paths(root: &Value, schema: &Value) -> BTreeSet<String> {
             "additionalProperties" => found.extend(below("*", value)),
             "patternProperties" => found.extend(map.flat_map(|(_, one)| below("*", one))),
             "properties" => {
-                found.extend(map.flat_map(|(key, one)| [vec![key.clone()], below(key, one)].concat()))
+                found.extend(map.flat_map(|(key, one)| [vec![key.clone()], below(key, one)].concat()));
             }
             _ => {}
         }

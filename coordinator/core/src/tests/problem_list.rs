@@ -97,7 +97,7 @@ fn service<'a>(world: &'a mut World, service: &str) -> &'a mut Service {
 
 fn with_condition(code: &str) -> Case {
     Case::changed(web(), |world| {
-        host(world).conditions = vec![Condition { code: code.to_owned(), text: "bad".to_owned() }]
+        host(world).conditions = vec![Condition { code: code.to_owned(), text: "bad".to_owned() }];
     })
 }
 
@@ -134,11 +134,11 @@ fn of_hosts(check: &str) -> Option<Case> {
         "trial" => with_condition(TRIAL_FAILED),
         "host-check" => with_condition("clock"),
         "host-joining" => Case::changed(web(), |world| {
-            (host(world).boot, host(world).liveness) = (None, crate::state::Liveness::Down)
+            (host(world).boot, host(world).liveness) = (None, crate::state::Liveness::Down);
         }),
         "maintenance" => Case::changed(web(), |world| host(world).scheduling = Scheduling::Maintenance),
         "unencrypted-host" => Case::changed(web(), |world| {
-            Arc::make_mut(&mut service(world, "web").spec).place.encrypted = true
+            Arc::make_mut(&mut service(world, "web").spec).place.encrypted = true;
         }),
         "not-monitored" => Case::of(super::scraping::platform(17, 17, json!({}))),
         "inventory" => Case::changed(web(), |world| host(world).inventory = Some(vec!["old/1".to_owned()])),
@@ -175,7 +175,9 @@ fn of_services(check: &str) -> Option<Case> {
                 world.apply_spec(&Arc::new(parsed(json!({ "muster": 1, "platform": "demo", "secrets": secrets, "services": { "web": app } }))));
             })
         }
-        "secrets" => Case::changed(World::new(3), |world| drop(world.apply_spec(&spec(postgres())))),
+        "secrets" => Case::changed(World::new(3), |world| {
+            world.apply_spec(&spec(postgres()));
+        }),
         "operation" => Case::changed(web(), |world| {
             let start = CommandKind::StartOperation {
                 service: name("web"),
@@ -236,11 +238,12 @@ fn of_data(check: &str) -> Option<Case> {
             );
         }),
         "backup" => Case::showing(|view| {
-            view.services[0].backup = Some(Box::new(BackupView { problems: late(), ..BackupView::default() }))
+            view.services[0].backup =
+                Some(Box::new(BackupView { problems: late(), ..BackupView::default() }));
         }),
         "platform-backup" => Case::showing(|view| {
             view.backup =
-                Some(Box::new(PlatformBackupView { problems: late(), ..PlatformBackupView::default() }))
+                Some(Box::new(PlatformBackupView { problems: late(), ..PlatformBackupView::default() }));
         }),
         "backup-warning" => Case::of(super::backups::with_warning()),
         "image" => Case::changed(super::deploys::deployed(), super::deploy_faults::prune),
