@@ -30,8 +30,8 @@ fn members_of(world: &World, service: &str) -> Vec<MemberId> {
 
 #[test]
 fn a_primary_on_a_full_disk_is_down_although_its_write_check_passes() {
-    let galera = running(FORMAT_5, json!({ "db": { "kind": "mariadb", "mode": "galera" } }));
-    for (mut world, service) in [(upgraded().0, "pg-main"), (galera, "db")] {
+    let galera = running(FORMAT_5, json!({ "shop": { "kind": "mariadb", "mode": "galera" } }));
+    for (mut world, service) in [(upgraded().0, "pg-main"), (galera, "shop")] {
         let primary = world.leaders[&name(service)];
         let replica = members_of(&world, service).into_iter().find(|id| *id != primary).unwrap();
         fill_disk_of(&mut world, replica);
@@ -54,6 +54,10 @@ fn object_storage_is_down_once_its_writable_disks_are_no_quorum() {
 #[test]
 fn a_redis_that_is_out_of_memory_is_down() {
     let mut world = World::with_redis(1, [11, 21, 31]);
+    world.state.services.get_mut(&name("cache")).unwrap().formed = true;
+    for id in members_of(&world, "cache") {
+        report(&mut world, id, |seen| drop(seen.facts.insert("state".to_owned(), "ok".to_owned())));
+    }
     let (primary, _) = world.state.members_of(&name("cache"))[&21];
     report(&mut world, primary, |seen| drop(seen.facts.insert("memory-full".to_owned(), "yes".to_owned())));
     assert_only_shown_as_down(&world, "cache", "rejects writes");
@@ -62,15 +66,15 @@ fn a_redis_that_is_out_of_memory_is_down() {
 #[test]
 fn a_strict_primary_without_a_standby_is_down_even_if_no_write_check_can_connect() {
     let strict = json!({ "kind": "postgres", "mode": "ha", "synchronous": true, "synchronous_strict": true });
-    let mut world = running(FORMAT_5, json!({ "db": strict }));
-    let primary = world.leaders[&name("db")];
-    for id in members_of(&world, "db") {
+    let mut world = running(FORMAT_5, json!({ "pg-main": strict }));
+    let primary = world.leaders[&name("pg-main")];
+    for id in members_of(&world, "pg-main") {
         report(&mut world, id, |seen| {
             seen.ready = id == primary;
             seen.facts.insert("connections-full".to_owned(), "yes".to_owned());
         });
     }
-    assert_only_shown_as_down(&world, "db", "writes are blocked");
+    assert_only_shown_as_down(&world, "pg-main", "writes are blocked");
 }
 
 #[test]
