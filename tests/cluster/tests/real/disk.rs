@@ -117,7 +117,16 @@ async fn coordinators_whose_disks_are_all_full_show_their_state_as_old() {
         exhaust_log(&cluster, &disk).await;
         assert_not_current(&cluster).await;
 
+        // No new leader can commit its first entry, so no read succeeds. A majority still runs.
+        let leader = cluster.leader().await;
+        cluster.nodes[leader].kill().await;
+        let shown = cluster.cli(&cluster.context, &["status"]).await;
+        println!("{}{}", shown.out, shown.err);
+        assert!(shown.code == Some(6) && shown.out.starts_with("CANNOT COMMIT"), "{shown:?}");
+        assert!(shown.err.contains("disk is full") && !shown.err.contains("systemctl"), "{shown:?}");
+
         disk.empty();
+        cluster.nodes[leader].start();
         until("a current status", async || {
             let status = cluster.cli(&cluster.context, &["status"]).await;
             if status.ok { Ok(()) } else { Err(status) }
