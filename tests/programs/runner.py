@@ -2,6 +2,8 @@
 import unittest
 
 result = unittest.main(module=None, verbosity=2, exit=False).result
-failed, skipped = len(result.failures) + len(result.errors), len(result.skipped)
-print(f"{result.testsRun - failed - skipped} passed, {failed} failed, {skipped} skipped")
+# A test counts once, however many of its subtests fail.
+failed = len({getattr(test, "test_case", test).id() for test, _ in result.failures + result.errors})
+skipped = len(result.skipped)
+print(f"{max(result.testsRun - failed - skipped, 0)} passed, {failed} failed, {skipped} skipped")
 raise SystemExit(not result.wasSuccessful())
