@@ -83,14 +83,20 @@ async fn assert_not_current(cluster: &Cluster) {
         assert!(shown.err.contains("disk is full") && !shown.err.contains("systemctl"), "{shown:?}");
         assert!(cluster.nodes.iter().all(|node| shown.err.contains(&node.address.to_string())), "{shown:?}");
     }
-    let json: Value = serde_json::from_str(&run(&["-o", "json", "status"]).await.out).unwrap();
-    crate::api::validate("cli.status", json["last_known"].to_string().as_bytes()).unwrap();
+    let json: Value = serde_json::from_str(&run(&["-o", "json", "status"]).await.out).expect("JSON");
+    crate::api::validate("cli.status", json["last_known"].to_string().as_bytes())
+        .expect("it matches the schema");
     assert_eq!(json["last_known"]["stale"]["cause"], "cannot-commit", "{json}");
     assert_eq!(json["last_known"]["hosts"][0]["liveness"], "suspect", "{json}");
     let hosts = run(&["host", "ls"]).await;
     assert!(hosts.ok && hosts.err.contains("cannot commit"), "{hosts:?}");
     for node in 0..cluster.nodes.len() {
-        let refused = cluster.operator(node).control().doctor(pb::DoctorRequest {}).await.unwrap_err();
+        let refused = cluster
+            .operator(node)
+            .control()
+            .doctor(pb::DoctorRequest {})
+            .await
+            .expect_err("no findings from an old state");
         assert!(refused.message().contains("cannot commit"), "{refused}");
     }
 }

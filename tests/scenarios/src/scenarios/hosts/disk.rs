@@ -214,7 +214,7 @@ fn fill_completely(hosts: &[Host]) -> Result<()> {
         "touch {FILLER}; fallocate -l $(( $(stat -c %s {FILLER}) + $(df -B1 --output=avail {DISK} | tail -1) )) {FILLER}; \
          cat /dev/zero >> {FILLER}"
     );
-    hosts.iter().try_for_each(|host| Ok(host.exec(&["sh", "-c", &script]).map(drop)?))
+    hosts.iter().try_for_each(|host| host.exec(&["sh", "-c", &script]).map(drop))
 }
 
 /// Fills all disks, and then the Raft logs. Returns what status says of the database, and then of the coordinators.
