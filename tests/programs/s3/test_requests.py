@@ -31,9 +31,9 @@ SELECT = (b"<SelectObjectContentRequest><Expression>select * from s3object</Expr
 CLAIMS = ("sub iss aud jti upn name groups given_name family_name middle_name nickname preferred_username profile picture website email "
           "gender birthdate phone_number address scope client_id")
 SERVER_KEYS = dict.fromkeys([
-    *(f"aws:{name}" for name in "CurrentTime EpochTime SecureTransport SourceIp UserAgent principaltype userid username groups".split()),
-    *(f"s3:{name}" for name in "versionid signatureversion signatureAge authType LocationConstraint prefix delimiter max-keys".split()),
-    *(f"s3:object-lock-{name}" for name in "mode legal-hold retain-until-date remaining-retention-days".split()),
+    *(f"aws:{name}" for name in ("CurrentTime", "EpochTime", "SecureTransport", "SourceIp", "UserAgent", "principaltype", "userid", "username", "groups")),
+    *(f"s3:{name}" for name in ("versionid", "signatureversion", "signatureAge", "authType", "LocationConstraint", "prefix", "delimiter", "max-keys")),
+    *(f"s3:object-lock-{name}" for name in ("mode", "legal-hold", "retain-until-date", "remaining-retention-days")),
     *(f"jwt:{name}" for name in CLAIMS.split()),
     "s3:ExistingObjectTag/a", "s3:RequestObjectTag/a", "s3:RequestObjectTagKeys", "ldap:user", "svc:DurationSeconds",
 ], "forged")
