@@ -174,9 +174,10 @@ async fn a_read_tells_every_node_that_the_leader_cannot_commit() {
         assert!(accepted < 40, "8 MiB of log cannot hold this");
     }
     assert_eq!(stalls().await, [None, None], "a slow disk can take as long");
-    tokio::time::sleep(Duration::from_secs(6)).await;
+    // The wait counts from that read at the latest: the proposal may have preceded the update of the applied index.
+    tokio::time::sleep(Duration::from_secs(8)).await;
     for stall in stalls().await {
-        assert!(stall.is_some_and(|it| !it.disk_full && it.waited.as_secs() >= 9), "{stall:?}");
+        assert!(stall.is_some_and(|it| !it.disk_full && it.waited.as_secs() >= 8), "{stall:?}");
     }
     disk.set_full(false);
     leader.propose("again", WAIT).await.unwrap();
