@@ -165,13 +165,12 @@ pub(crate) fn failure_of(state: &State, host: &Host<'_>, now: Timestamp) -> Opti
     let failure = last_failure(state, host)?;
     Some(match &host.source {
         RouteCertificate::Own { secret } => format!("secret `{secret}` is invalid: {}", failure.error),
-        RouteCertificate::Managed(_) => {
-            format!(
-                "ACME failed: {}; next attempt in {}",
-                failure.error,
-                span(failure.retry.unwrap_or(now).since(now))
-            )
-        }
+        RouteCertificate::Managed(_) => match failure.retry.filter(|retry| *retry > now) {
+            Some(retry) => {
+                format!("ACME failed: {}; next attempt in {}", failure.error, span(retry.since(now)))
+            }
+            None => format!("ACME failed: {}; the next attempt is due", failure.error),
+        },
     })
 }
 

@@ -28,7 +28,7 @@ fn acme_hint(state: &State, Host { gateway, name, .. }: &Host<'_>) -> Option<Str
         true => format!("check the DNS provider of {name} and its secret"),
         false => format!("check that {name} points to {gateway}, and that port 80 is open to the internet"),
     };
-    Some(format!("{needs}; `muster service restart {gateway}` then retries at once"))
+    Some(format!("{needs}; to retry sooner, run `muster service restart {gateway}`"))
 }
 
 checks!(

@@ -26,7 +26,8 @@ checks!(
                         format!("receiver {name} is failing"),
                         format!("muster notify test {name}"),
                     )
-                    .details([error.clone(), format!("{waiting} queued")]);
+                    .details([error])
+                    .details((waiting > 0).then(|| format!("{waiting} queued")));
             }
         }
     }

@@ -153,7 +153,6 @@ fn ports(context: &RenderContext<'_>, settings: &Settings) -> Vec<PortSpec> {
 
 /// One file per role of the used service, `/muster/SERVICE/write` and so on: the connection string with its password.
 ///
-/// A changed address restarts nothing: each string names several addresses, of which the others stay good, and the
 /// A changed address restarts nothing: the string's other addresses stay valid, and the application reads the new one at its
 /// next start.
 fn connection_files(context: &RenderContext<'_>, using: &Use) -> Vec<FileSpec> {
