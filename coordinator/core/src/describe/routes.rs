@@ -104,7 +104,11 @@ pub fn details(state: &State, name: &Name, now: Timestamp) -> Vec<String> {
                 1 => "1 backend".to_owned(),
                 count => format!("{count} backends"),
             };
+            let unset =
+                route.unusable_secret.iter().filter(|it| !state.secrets.contains_key(&declared_secret(it)));
+            let hint = String::from_iter(unset.map(|secret| format!("; run `muster secret set {secret}`")));
             let condition = disabled(state, gateway, route)
+                .map(|why| why + &hint)
                 .or_else(|| Some(format!("redirects to {}", routes::redirect_url(&route.spec)?)))
                 .unwrap_or(backends);
             lines.push(format!("route {url} -> {}:{}: {condition}", upstream.service, upstream.port));
