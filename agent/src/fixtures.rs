@@ -91,6 +91,7 @@ pub fn member(number: u64) -> MemberPlan {
         restores: None,
         images: Default::default(),
         watchdog: None,
+        class: None,
         hash: Default::default(),
         links: Default::default(),
     }

@@ -1,6 +1,7 @@
 //! The host plan: the complete desired state of one host, which leaves the agent no decisions.
 
 mod ask;
+mod class;
 mod copies;
 mod entry;
 mod fencing;
@@ -13,6 +14,7 @@ mod telemetry;
 mod watchdog;
 
 pub use ask::*;
+pub use class::*;
 pub use copies::*;
 pub use entry::*;
 pub use fencing::*;
@@ -137,6 +139,9 @@ pub struct MemberPlan {
     /// When it is restarted although it runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<Watchdog>,
+    /// Its priority on the host; absent in the plans of earlier versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub class: Option<Class>,
     /// The cache of [`Self::container_hash`].
     #[serde(skip)]
     pub hash: Once,

@@ -122,6 +122,7 @@ fn member() -> MemberPlan {
         restores: None,
         images: Default::default(),
         watchdog: None,
+        class: None,
         hash: Default::default(),
         links: Default::default(),
     }

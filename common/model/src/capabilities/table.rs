@@ -64,6 +64,7 @@ pub static TABLE: &[Capability] = &[
     ),
     row(5, HOST_ACCESS, &[("postgres", "egress")]),
     GATEWAY_IPV6,
+    CLASSES,
     feature(Agent::Optional(LAYERS_FEATURE)),
     feature(Agent::Optional(TUNNEL_FEATURE)),
     feature(Agent::Optional(plan::DISK_THAW_FEATURE)),
@@ -115,6 +116,9 @@ pub const PROBE_HEADERS: Capability =
 
 /// A gateway's ports over IPv6. A host without the feature opens them over IPv4 only.
 pub const GATEWAY_IPV6: Capability = row(5, Agent::Optional(plan::IPV6_FEATURE), &[("gateway", "ipv6")]);
+
+/// The class of each member. Without it, members keep the priority that their containers have.
+pub const CLASSES: Capability = row(6, Agent::Optional(plan::CLASSES_FEATURE), &[]);
 
 /// The fields of 0.1, which need nothing.
 pub const BASE: Capability = row(

@@ -5,6 +5,7 @@
 
 pub mod backup;
 pub mod certificates;
+mod class;
 mod copies;
 pub(crate) mod draft;
 mod entry;
@@ -295,6 +296,7 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
         restores: member.restores,
         images: images::of_member(state, member),
         watchdog: watchdog::of(state, member),
+        class: class::of(state, member),
         hash: Once::default(),
         links: links.of_member(member),
     })

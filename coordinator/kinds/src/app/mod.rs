@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::{PortSpec, Rendered, Watchdog};
+use muster_model::plan::{Class, PortSpec, Rendered, Watchdog};
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
@@ -55,6 +55,10 @@ pub fn command(spec: &ServiceSpec) -> Vec<String> {
 impl Kind for App {
     fn name(&self) -> &'static str {
         "app"
+    }
+
+    fn class(&self) -> Class {
+        Class::App
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::{Limits, Rendered};
+use muster_model::plan::{Class, Limits, Rendered};
 use muster_model::reason::Reason;
 use muster_model::spec::{
     BACKUP_ACCESS_KEY, BACKUP_PASSPHRASE, BACKUP_SECRET_KEY, BACKUP_SERVICE, PlatformSpec, ServiceSpec,
@@ -64,6 +64,10 @@ fn declared(name: &str) -> String {
 impl Kind for Backup {
     fn name(&self) -> &'static str {
         KIND
+    }
+
+    fn class(&self) -> Class {
+        Class::Background
     }
 
     fn validate(&self, name: &Name, _spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::{Rendered, Watchdog};
+use muster_model::plan::{Class, Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec, declared_secret};
 use muster_model::view::Health;
@@ -65,6 +65,10 @@ fn as_app<T>(spec: &mut ServiceSpec, with: impl FnOnce(&mut ServiceSpec) -> T) -
 impl Kind for Catalog {
     fn name(&self) -> &'static str {
         program::KIND
+    }
+
+    fn class(&self) -> Class {
+        Class::App
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

@@ -15,7 +15,7 @@ mod tests;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
-use muster_model::plan::{Act, Guard, HttpAsk, Rendered, TaskKind, Watchdog};
+use muster_model::plan::{Act, Class, Guard, HttpAsk, Rendered, TaskKind, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::{Health, HealthWord};
@@ -91,6 +91,10 @@ impl Settings {
 impl Kind for Etcd {
     fn name(&self) -> &'static str {
         "etcd"
+    }
+
+    fn class(&self) -> Class {
+        Class::Control
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::Rendered;
+use muster_model::plan::{Class, Rendered};
 use muster_model::reason::Reason;
 use muster_model::spec::{FailureDomain, PlaceSpec, PlatformSpec, ServiceSpec};
 use muster_model::view::{Health, HealthWord};
@@ -108,6 +108,10 @@ pub fn child(owner: &ServiceSpec, metrics: &Metrics, network: &Name, slots: Vec<
 impl Kind for Exporter {
     fn name(&self) -> &'static str {
         "exporter"
+    }
+
+    fn class(&self) -> Class {
+        Class::App
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

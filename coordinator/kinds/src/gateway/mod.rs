@@ -20,7 +20,7 @@ pub use settings::{Acme, Settings};
 use muster_model::ids::{MemberId, Name};
 use muster_model::network::Protocol;
 use muster_model::observed::{ContainerState, MemberStatus};
-use muster_model::plan::{Rendered, Watchdog};
+use muster_model::plan::{Class, Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{GATEWAY_KIND, PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -42,6 +42,10 @@ pub struct Gateway;
 impl Kind for Gateway {
     fn name(&self) -> &'static str {
         GATEWAY_KIND
+    }
+
+    fn class(&self) -> Class {
+        Class::Control
     }
 
     fn validate(&self, _name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

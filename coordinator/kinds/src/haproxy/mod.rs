@@ -8,7 +8,7 @@ mod tests;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::{Rendered, Watchdog};
+use muster_model::plan::{Class, Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -81,6 +81,10 @@ impl Settings {
 impl Kind for Haproxy {
     fn name(&self) -> &'static str {
         "haproxy"
+    }
+
+    fn class(&self) -> Class {
+        Class::Control
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use muster_model::ids::{MemberId, Name, Revision};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::Rendered;
+use muster_model::plan::{Class, Rendered};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec, Span};
 use muster_model::view::{Health, HealthWord};
@@ -45,6 +45,10 @@ pub struct Job;
 impl Kind for Job {
     fn name(&self) -> &'static str {
         NAME
+    }
+
+    fn class(&self) -> Class {
+        Class::App
     }
 
     fn validate(&self, name: &Name, _spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

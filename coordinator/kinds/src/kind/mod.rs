@@ -70,7 +70,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::{HostId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::{Rendered, Watchdog};
+use muster_model::plan::{Class, Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -106,6 +106,9 @@ pub trait Kind: Lifecycle {
     fn policy(&self, _spec: &ServiceSpec) -> Policy {
         Policy::DEFAULT
     }
+
+    /// The priority of its members when a host runs short of CPU, memory or disk space.
+    fn class(&self) -> Class;
 
     /// The slots, networks and resources that its members need. Called only with a spec that `validate` accepted.
     fn layout(&self, name: &Name, spec: &ServiceSpec) -> Layout;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use muster_model::ids::{MemberId, Name};
 use muster_model::network::Audience;
 use muster_model::observed::MemberStatus;
-use muster_model::plan::{Ask, Guard, Limits, OnChange, Rendered, StopSpec, UserIds};
+use muster_model::plan::{Ask, Class, Guard, Limits, OnChange, Rendered, StopSpec, UserIds};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -88,6 +88,10 @@ pub fn child(name: &Name, spec: &ServiceSpec, settings: &Owner) -> Option<Child>
 impl Kind for Arbitrator {
     fn name(&self) -> &'static str {
         "garbd"
+    }
+
+    fn class(&self) -> Class {
+        Class::Control
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

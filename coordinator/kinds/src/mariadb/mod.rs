@@ -33,7 +33,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name, TaskId};
 use muster_model::observed::{MemberStatus, TaskOutcome};
-use muster_model::plan::{Ask, Guard, Predicate, Probe, Rendered, Task, TaskKind, Watchdog};
+use muster_model::plan::{Ask, Class, Guard, Predicate, Probe, Rendered, Task, TaskKind, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -89,6 +89,10 @@ pub struct Mariadb;
 impl Kind for Mariadb {
     fn name(&self) -> &'static str {
         "mariadb"
+    }
+
+    fn class(&self) -> Class {
+        Class::Engine
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
-use muster_model::plan::{Guard, Rendered, Watchdog};
+use muster_model::plan::{Class, Guard, Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -46,6 +46,10 @@ pub struct Nats;
 impl Kind for Nats {
     fn name(&self) -> &'static str {
         "nats"
+    }
+
+    fn class(&self) -> Class {
+        Class::Engine
     }
 
     fn validate(&self, _name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

@@ -4,7 +4,7 @@ mod render;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::{Rendered, Watchdog};
+use muster_model::plan::{Class, Rendered, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -113,6 +113,10 @@ pub struct Pgbouncer;
 impl Kind for Pgbouncer {
     fn name(&self) -> &'static str {
         "pgbouncer"
+    }
+
+    fn class(&self) -> Class {
+        Class::Control
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

@@ -49,7 +49,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
-use muster_model::plan::{Election, Guard, Rendered, Task, Watchdog};
+use muster_model::plan::{Class, Election, Guard, Rendered, Task, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -104,6 +104,10 @@ pub struct Postgres;
 impl Kind for Postgres {
     fn name(&self) -> &'static str {
         "postgres"
+    }
+
+    fn class(&self) -> Class {
+        Class::Engine
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

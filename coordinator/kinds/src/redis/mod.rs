@@ -53,7 +53,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
-use muster_model::plan::{Guard, Rendered, Task, Watchdog};
+use muster_model::plan::{Class, Guard, Rendered, Task, Watchdog};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -100,6 +100,10 @@ pub struct Redis;
 impl Kind for Redis {
     fn name(&self) -> &'static str {
         "redis"
+    }
+
+    fn class(&self) -> Class {
+        Class::Engine
     }
 
     fn validate(&self, _name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

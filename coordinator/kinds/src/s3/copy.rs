@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::{FileSpec, Limits, OnChange, Rendered, StopSpec, UserIds};
+use muster_model::plan::{Class, FileSpec, Limits, OnChange, Rendered, StopSpec, UserIds};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -147,6 +147,10 @@ fn files(context: &RenderContext<'_>, sides: &Sides) -> Vec<FileSpec> {
 impl Kind for Copier {
     fn name(&self) -> &'static str {
         KIND
+    }
+
+    fn class(&self) -> Class {
+        Class::Background
     }
 
     fn validate(&self, name: &Name, _spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

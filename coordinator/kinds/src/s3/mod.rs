@@ -35,7 +35,7 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{MemberStatus, TaskOutcome};
-use muster_model::plan::{Guard, Rendered, Watchdog, hash_of};
+use muster_model::plan::{Class, Guard, Rendered, Watchdog, hash_of};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -103,6 +103,10 @@ pub struct S3;
 impl Kind for S3 {
     fn name(&self) -> &'static str {
         "s3"
+    }
+
+    fn class(&self) -> Class {
+        Class::Engine
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

@@ -9,7 +9,7 @@ use muster_model::ids::{MemberId, Name};
 use muster_model::network::Audience;
 use muster_model::observed::MemberStatus;
 use muster_model::plan::{
-    Act, ActionSpec, Ask, FileSpec, Limits, OnChange, Rendered, StopSpec, UserIds, VolumeSpec,
+    Act, ActionSpec, Ask, Class, FileSpec, Limits, OnChange, Rendered, StopSpec, UserIds, VolumeSpec,
 };
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
@@ -112,6 +112,10 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
 impl Kind for Writer {
     fn name(&self) -> &'static str {
         "writer"
+    }
+
+    fn class(&self) -> Class {
+        Class::App
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {

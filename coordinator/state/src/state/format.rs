@@ -23,6 +23,7 @@ pub const HISTORY: &[(u32, &str)] = &[
          abandoned statements, blue-green updates, the images on hosts and in backups, IPv6, \
          image builds, host packages, tested receivers",
     ),
+    (FORMAT_6, "classes, disk usage, members that are stopped for lack of disk space"),
 ];
 
 /// The format that `Init` sets in every version. A new platform raises it in its next entry. In an upgrade, the leader raises it
@@ -36,6 +37,8 @@ pub const REASONS_FORMAT: u32 = 3;
 pub const FORMAT_4: u32 = 4;
 /// The format of 0.4.0.
 pub const FORMAT_5: u32 = 5;
+/// The format of 0.5.0.
+pub const FORMAT_6: u32 = 6;
 
 /// The newest format that this version reads and writes.
 pub const STATE_FORMAT: u32 = HISTORY[HISTORY.len() - 1].0;

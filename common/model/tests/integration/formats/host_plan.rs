@@ -260,6 +260,7 @@ fn member(member: u64, run: Run, rendered: Rendered) -> MemberPlan {
         restores: None,
         images: Default::default(),
         watchdog: None,
+        class: None,
         hash: Once::default(),
         links: Default::default(),
     }

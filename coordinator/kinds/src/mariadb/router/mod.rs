@@ -6,7 +6,7 @@ mod render;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::MemberStatus;
-use muster_model::plan::Rendered;
+use muster_model::plan::{Class, Rendered};
 use muster_model::reason::Reason;
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
@@ -60,6 +60,10 @@ fn admin_secret(service: &Name) -> String {
 impl Kind for SqlRouter {
     fn name(&self) -> &'static str {
         self.0.name()
+    }
+
+    fn class(&self) -> Class {
+        Class::Control
     }
 
     fn validate(&self, name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Vec<Problem> {
