@@ -92,6 +92,7 @@ pub fn member(number: u64) -> MemberPlan {
         images: Default::default(),
         watchdog: None,
         class: None,
+        disk_limit: None,
         hash: Default::default(),
         links: Default::default(),
     }

@@ -598,6 +598,7 @@ impl Shared {
             images: self.images.held(),
             links: state.links.clone(),
             copies: ours.map(|plan| state.copy_reports(plan, self.clock.now())).unwrap_or_default(),
+            disk: None,
         }
     }
 }

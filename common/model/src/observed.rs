@@ -1,9 +1,11 @@
 //! The reports that agents send to the leader.
 
+mod disk;
 mod encryption;
 mod failure;
 mod impairment;
 
+pub use disk::*;
 pub use encryption::Encryption;
 pub use failure::*;
 pub use impairment::Impairment;
@@ -58,6 +60,9 @@ pub struct Report {
     /// Its part in the copies of volumes.
     #[serde(default, skip_serializing_if = "CopyReports::is_empty")]
     pub copies: CopyReports,
+    /// What uses its disk space; `None` before the first measurement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskReport>,
 }
 
 /// The Docker Engine as the agent sees it.
@@ -297,7 +302,7 @@ pub enum Refusal {
     },
     /// Its network or its port rules are not in place.
     NetworkNotReady { problem: String },
-    /// The disk is nearly full.
+    /// The disk is full, or the member is in [`DiskReport::stopped`].
     DiskFull,
     /// Another member's volume that it mounts is not available yet.
     SharedVolumeMissing {

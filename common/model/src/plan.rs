@@ -118,6 +118,7 @@ pub struct MemberPlan {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unguarded: bool,
     /// The number of requested restarts. A container that was created or started under a lower number is restarted once.
+    /// A higher number also resumes a member that was stopped for disk space.
     #[serde(default)]
     pub restarts: u64,
     /// The member had data before: an empty or missing data directory is `volume lost`, never a fresh start.
@@ -142,6 +143,9 @@ pub struct MemberPlan {
     /// Its priority on the host; absent in the plans of earlier versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<Class>,
+    /// The member is stopped if its volumes and its container's writable layer grow beyond this many bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_limit: Option<u64>,
     /// The cache of [`Self::container_hash`].
     #[serde(skip)]
     pub hash: Once,

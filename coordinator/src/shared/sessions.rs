@@ -486,6 +486,7 @@ mod tests {
         sessions.open();
         let report = Report {
             copies: Default::default(),
+            disk: None,
             boot: BootId("a".to_owned()),
             generation: Generation::default(),
             engine: EngineStatus { answering: true, since: Timestamp(0), version: String::new() },

@@ -286,6 +286,7 @@ impl Session {
         let (answers, images, links) = (Vec::new(), None, None);
         let report = Report {
             copies: Default::default(),
+            disk: None,
             boot,
             generation,
             engine,

@@ -352,6 +352,7 @@ impl World {
             images: None,
             links: None,
             copies: host.copies.as_ref().map(|copies| copies.report(host, now)).unwrap_or_default(),
+            disk: None,
         }
     }
 

@@ -123,6 +123,7 @@ fn member() -> MemberPlan {
         images: Default::default(),
         watchdog: None,
         class: None,
+        disk_limit: None,
         hash: Default::default(),
         links: Default::default(),
     }

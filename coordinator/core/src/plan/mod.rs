@@ -297,6 +297,7 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
         images: images::of_member(state, member),
         watchdog: watchdog::of(state, member),
         class: class::of(state, member),
+        disk_limit: None,
         hash: Once::default(),
         links: links.of_member(member),
     })

@@ -34,6 +34,7 @@ pub fn report(world: &World, generation: Generation, members: Vec<MemberStatus>)
     let host = &world.state.hosts[&host_id(1)];
     Report {
         copies: Default::default(),
+        disk: None,
         boot: BootId("boot-1".to_owned()),
         generation,
         engine: EngineStatus { answering: true, since: host.engine.1, version: String::new() },

@@ -53,6 +53,7 @@ fn report_with(world: &mut World, counter: u64, state: ContainerState, change: i
     let hash = row.rendering.as_ref().map(|r| r.container_hash.clone()).filter(|_| there).unwrap_or_default();
     let mut report = Report {
         copies: Default::default(),
+        disk: None,
         boot: world.state.hosts[&host].boot.clone().unwrap(),
         generation: Generation { incarnation: 1, counter },
         engine: EngineStatus { answering: true, since: world.now, version: String::new() },

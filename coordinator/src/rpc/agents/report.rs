@@ -135,6 +135,7 @@ mod tests {
     fn report_json(mesh_key: &str, conditions: Vec<Condition>) -> Vec<u8> {
         let report = Report {
             copies: Default::default(),
+            disk: None,
             boot: BootId("b".to_owned()),
             generation: Generation::default(),
             engine: EngineStatus {

@@ -76,6 +76,7 @@ impl Filling {
         let planned = plan::published(&self.state, id);
         Some(Report {
             copies: Default::default(),
+            disk: None,
             boot: host.boot.clone()?,
             generation: planned.as_ref().map(|plan| plan.generation).unwrap_or_default(),
             engine: EngineStatus { answering: true, since: Timestamp(1), version: "27.0".to_owned() },

@@ -261,6 +261,7 @@ fn member(member: u64, run: Run, rendered: Rendered) -> MemberPlan {
         images: Default::default(),
         watchdog: None,
         class: None,
+        disk_limit: None,
         hash: Once::default(),
         links: Default::default(),
     }

@@ -64,6 +64,7 @@ pub fn first() -> Report {
     let answers = (1..).zip(outcomes).map(|(id, outcome)| TaskAnswer { id: TaskId(id), at: AT, outcome });
     Report {
         copies: Default::default(),
+        disk: None,
         boot: BootId("b1".to_owned()),
         generation: Generation { incarnation: 1, counter: 7 },
         engine: EngineStatus { answering: true, since: AT, version: "27.0".to_owned() },
