@@ -187,6 +187,7 @@ impl World {
             targets: &[],
             assignment: &Default::default(),
             backup_keys: &[],
+            forwarders: None,
         };
         let (rendered, guard) = (self.kind().render(&context), self.kind().stop_guard(&context));
         let slot = me.slot;

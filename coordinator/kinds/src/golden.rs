@@ -18,6 +18,7 @@ use muster_state::model::observed::Observed;
 use serde_json::Value;
 
 use super::kind;
+use crate::kind::forwarders::Forwarders;
 use crate::kind::{Kind, MemberFacts, Peer, Problem, RenderContext, ServiceFacts, Used};
 
 /// The platform's id in all golden files.
@@ -97,7 +98,7 @@ impl Scene {
     }
 
     fn with<T>(&self, index: usize, ask: impl Fn(&dyn Kind, &RenderContext<'_>) -> T) -> T {
-        let uses = self.uses();
+        let (uses, forwarders) = (self.uses(), self.forwarders());
         let context = RenderContext {
             platform_id: PLATFORM_ID,
             platform: &self.platform,
@@ -115,8 +116,18 @@ impl Scene {
             targets: &[],
             assignment: &Default::default(),
             backup_keys: &[],
+            forwarders: forwarders.as_ref(),
         };
         ask(self.kind(), &context)
+    }
+
+    /// One gateway behind a CDN, for the services that get forwarders.
+    fn forwarders(&self) -> Option<Forwarders> {
+        let (spec, members) = self.owner.as_ref().map_or((&self.spec, &self.peers), |it| (&it.1, &it.2));
+        kind(spec.kind.as_str())?.routable()?.checks_client_addresses().then(|| Forwarders {
+            own: members.iter().flat_map(|peer| peer.addresses.values().copied()).collect(),
+            gateways: [(Ipv4Addr::new(172, 31, 10, 200), vec!["192.0.2.0/24".parse().unwrap()])].into(),
+        })
     }
 
     fn kind(&self) -> &'static dyn Kind {

@@ -27,6 +27,7 @@ RUN set -eu; \
     replace() { sed -i -E "s/^(func (\(\w+ \*?$2\) )?)($3\()/\1upstream\u\3/" "cmd/$1"; }; \
     replace auth-handler.go '' checkRequestAuthTypeWithVID; \
     replace bucket-policy.go '' getConditionValues; \
+    replace common-main.go '' initConsoleServer; \
     replace erasure-object.go erasureObjects getObjectFileInfo; \
     replace metacache-walk.go xlStorage WalkDir; \
     replace object-handlers.go objectAPIHandlers PutObjectExtractHandler; \
@@ -36,6 +37,8 @@ RUN set -eu; \
     replace storage-rest-client.go storageRESTClient call; \
     replace storage-rest-client.go storageRESTClient callGet; \
     replace storage-rest-server.go storageRESTServer ReadMultiple; \
+    sed -i '/^func .* PostPolicyBucketHandler(/,/^}/s/getConditionValues(r, "", cred)/formConditionValues(r, formValues, cred)/' cmd/bucket-handlers.go; \
+    grep -q formConditionValues cmd/bucket-handlers.go; \
     seconds() { grep -qE "^\s+$2 = " "$1"; sed -i -E "s/^(\s+$2 = ).*/\1$3 * time.Second/" "$1"; }; \
     seconds internal/dsync/drwmutex.go drwMutexRefreshInterval 3; \
     seconds cmd/lock-rest-server.go lockValidityDuration 18; \

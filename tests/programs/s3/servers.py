@@ -16,6 +16,8 @@ PROXY_SCRIPTS = GOLDEN.parents[1] / "coordinator/kinds/src/haproxy"
 IMAGE = os.environ.get("MUSTER_S3_SERVER", "minio")
 ROOT, SECRET = "muster", "secret-of-the-test"
 BUCKET = "photos"
+# Requests from GATEWAY may name a visitor, or a host of CDN that names one.
+GATEWAY, CDN = "127.0.0.200", "192.0.2.0/24"
 
 
 def client(endpoint: str, ca: Path | None = None, signature: str = "s3v4", **login: str) -> Any:
@@ -64,22 +66,25 @@ class Servers(Lab):
         subprocess.run(["ip", "address", "add", *address], check=True)
         self.addCleanup(subprocess.run, ["ip", "address", "delete", *address], check=True)
 
-    def serve(self, drives: list[Path] | list[str]) -> list[Server]:
-        """Starts one server for each directory or Docker volume."""
+    def serve(self, drives: list[Path] | list[str], console: int = 0) -> list[Server]:
+        """Starts one server for each directory or Docker volume. A single server can have a console on this port."""
         addresses = [f"{self.host}:{self.first_port + index}" for index in range(len(drives))]
         layout = [f"http://{address}/data{index}" for index, address in enumerate(addresses)] if len(drives) > 1 else ["/data0"]
-        settings = {"ROOT_USER": ROOT, "ROOT_PASSWORD": SECRET, "BROWSER": "off", "UPDATE": "off", "CI_CD": "on"}
+        settings = {"ROOT_USER": ROOT, "ROOT_PASSWORD": SECRET, "BROWSER": "on" if console else "off", "UPDATE": "off", "CI_CD": "on"}
         options = ["--entrypoint=minio", *(f"--env=MINIO_{name}={value}" for name, value in settings.items())]
+        files, arguments = self.directory(mode=0o755), [f"--console-address={self.host}:{console}"] * bool(console) + layout
+        (files / "forwarders").write_text(f"proxy 127.0.0.1\nproxy {self.host}\ngateway {GATEWAY} {CDN}\n")
         servers = [
-            Server(self.start(IMAGE, 0, {f"/data{index}": drives[index]}, "server", "--address", address, *layout, options=options), address)
+            Server(self.start(IMAGE, 0, {f"/data{index}": drives[index], "/muster:ro": files}, "server", "--address", address, *arguments,
+                              options=options), address)
             for index, address in enumerate(addresses)
         ]
         for server in servers:
             await_writes(server.s3)
         return servers
 
-    def service(self, hosts: int) -> list[Server]:
-        servers = self.serve([self.directory() for _ in range(hosts)])
+    def service(self, hosts: int, console: int = 0) -> list[Server]:
+        servers = self.serve([self.directory() for _ in range(hosts)], console)
         servers[0].s3.create_bucket(Bucket=BUCKET)
         return servers
 
@@ -92,6 +97,7 @@ class Servers(Lab):
             text = re.sub(r"172\.31\.[\d.]+:\d+", server.address, text).replace("HEALTH_PORT = 8404", f"HEALTH_PORT = {ports['8404']}")
             text = text.replace("connect port 9002", "connect").replace("uri /ready", "uri /minio/health/live")
             (files / path.name.removeprefix("muster_")).write_text(text)
+        (files / "gateways").write_text(f"{GATEWAY}\n")
         key, certificate = files / "key.pem", files / "certificate.pem"
         subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=proxy",
                         "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", certificate], check=True, capture_output=True)

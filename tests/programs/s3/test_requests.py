@@ -18,8 +18,8 @@ from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
-from lab import wait
-from servers import BUCKET, ROOT, SECRET, Servers, client, read
+from lab import free_port, wait
+from servers import BUCKET, GATEWAY, ROOT, SECRET, Servers, client, read
 from urllib3 import encode_multipart_formdata
 
 KEY_ONLY = urlencode({"X-Amz-Credential": f"{ROOT}/20260101/us-east-1/s3/aws4_request"})
@@ -48,6 +48,7 @@ class Request(NamedTuple):
     headers: dict[str, str]
     body: bytes = b""
     method: str = "PUT"
+    source: str | None = None
 
     def signed(self, secret: str = SECRET, user: Credentials | None = None) -> "Request":
         request = AWSRequest(self.method, self.url, {"X-Amz-Content-SHA256": "UNSIGNED-PAYLOAD"} | self.headers)
@@ -59,7 +60,7 @@ class Request(NamedTuple):
 
     def send(self) -> http.client.HTTPResponse:
         url = urlsplit(self.url)
-        connection = http.client.HTTPConnection(url.netloc, timeout=60)
+        connection = http.client.HTTPConnection(url.netloc, timeout=60, source_address=(self.source, 0) if self.source else None)
         connection.request(self.method, f"{url.path}?{url.query}".rstrip("?"), self.body, self.headers)
         response = connection.getresponse()
         response.read()
@@ -310,8 +311,30 @@ class Requests(Servers):
         })
         self.assertEqual([request.send().status for request in (Request(url, {name: "STANDARD"}), Request(f"{url}?{name}=STANDARD", {}))], [200] * 2)
 
+    def check_addresses(self, s3: Any, url: str | None = None) -> None:
+        office, app, other_app, stranger, cdn = "198.51.100.7", "127.0.0.2", "127.0.0.3", "198.51.100.99", "192.0.2.5"
+        s3.put_object(Bucket=BUCKET, Key="internal", Body=b"")
+        allow_anybody(s3, allow("GetObject", {"IpAddress": {"aws:SourceIp": [f"{it}/32" for it in (office, app, GATEWAY, self.host)]}}))
+        forwarded = "X-Forwarded-For"
+        cases = {
+            "an app": (True, app, {}),
+            "the office, through the gateway": (True, GATEWAY, {forwarded: office}),
+            "a stranger, through the gateway": (False, GATEWAY, {forwarded: stranger, "Forwarded": f"for={office}"}),
+            "another app": (False, other_app, {}),
+            "forged X-Forwarded-For": (False, other_app, {forwarded: office}),
+            "forged chain": (False, other_app, {forwarded: f"{office}, {GATEWAY}"}),
+            "forged X-Real-Ip": (False, other_app, {"X-Real-Ip": office}),
+            "forged Forwarded": (False, other_app, {"Forwarded": f"for={office}"}),
+            "the office, through the CDN": (True, GATEWAY, {forwarded: f"{office}, {cdn}"}),
+            "forged, through the CDN": (False, GATEWAY, {forwarded: f"{office}, {stranger}, {cdn}"}),
+            "not an address": (False, GATEWAY, {forwarded: f"unknown, {cdn}"}),
+        }
+        request = get(url or f"{s3.meta.endpoint_url}/{BUCKET}/internal")
+        found = {name: request._replace(source=source).adding(headers).send().status == 200 for name, (_, source, headers) in cases.items()}
+        self.assertEqual(found, {name: case[0] for name, case in cases.items()})
+
     def check_conditions(self, s3: Any) -> None:
-        for check in (self.check_public_bucket, self.check_every_key, self.check_listings, self.check_uploads):
+        for check in (self.check_public_bucket, self.check_every_key, self.check_listings, self.check_uploads, self.check_addresses):
             with self.subTest(check.__name__):
                 check(s3)
 
@@ -380,6 +403,35 @@ class Requests(Servers):
             "upload sealed": is_served(Request(f"{url}?x-amz-tagging=state%3Dsealed", {}).signed(user=keys)),
         }
         self.assertEqual([name for name, allowed in found.items() if allowed], ["copy open", "copy open to itself", "tag open", "upload"])
+
+    def test_the_console_passes_on_the_true_address(self) -> None:
+        port = free_port()
+        s3 = self.service(1, console=port)[0].s3
+        link = base64.urlsafe_b64encode(f"{s3.meta.endpoint_url}/{BUCKET}/internal".encode()).decode().rstrip("=")
+        wait("the console", lambda: subprocess.run(["curl", "-sf", "--noproxy", "*", "-o", os.devnull, f"{self.host}:{port}"], check=False).returncode == 0, 60)
+        self.check_addresses(s3, f"http://{self.host}:{port}/api/v1/download-shared-object/{link}")
+
+    def test_a_denial_by_tag_covers_archives_and_attributes(self) -> None:
+        s3, content = self.service(1)[0].s3, io.BytesIO()
+        with zipfile.ZipFile(content, "w") as files:
+            files.writestr("file", "content")
+        keys = user_with(s3, allow("*"), allow("GetObject", equals("s3:ExistingObjectTag/state", "closed"), "Deny"))
+        extract, attributes = {"X-Minio-Extract": "true"}, {"X-Amz-Object-Attributes": "ETag"}
+        for state, status in (("open", 200), ("closed", 403)):
+            s3.put_object(Bucket=BUCKET, Key=f"{state}.zip", Body=content.getvalue(), Tagging=f"state={state}")
+            url = f"{s3.meta.endpoint_url}/{BUCKET}/{state}.zip"
+            requests = [get(f"{url}/file", extract), get(f"{url}/file?tagging=", extract, "HEAD"), get(f"{url}?attributes=", attributes)]
+            self.assertEqual([request.signed(user=keys).send().status for request in requests], [status] * 3, state)
+
+    def test_conditions_test_the_fields_of_a_form(self) -> None:
+        s3, name = self.service(1)[0].s3, "x-amz-storage-class"
+        denials = [allow("PutObject", it, "Deny") for it in (equals("s3:RequestObjectTag/state", "sealed"), equals(f"s3:{name}", "REDUCED_REDUNDANCY"))]
+        user = client_of(s3, user_with(s3, allow("PutObject"), *denials))
+        tagging = "<Tagging><TagSet><Tag><Key>state</Key><Value>{}</Value></Tag></TagSet></Tagging>".format
+        forms = {"new": {"tagging": tagging("new"), name: "STANDARD"}, "sealed": {"tagging": tagging("sealed")}, "reduced": {name: "REDUCED_REDUNDANCY"}}
+        for key, fields in forms.items():
+            self.upload_form(user, key, fields)
+        self.assertEqual([key for key in forms if read(s3, key) == b"content"], ["new"])
 
     def test_a_replication_field_in_a_form_leaves_the_object_readable(self) -> None:
         s3 = self.service(1)[0].s3

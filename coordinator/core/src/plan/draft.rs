@@ -17,6 +17,7 @@ use super::telemetry::targets;
 use crate::facts::{child_peers, peer, peers_and_outgoing, peers_of};
 use crate::kind::correction::{self, Correction};
 use crate::kind::discovery::TargetGroup;
+use crate::kind::forwarders::Forwarders;
 use crate::kind::routing::Routing;
 use crate::kind::tls;
 use crate::kind::{Kind, Peer, RenderContext, Used, parts};
@@ -63,6 +64,8 @@ struct Inputs<'a> {
     /// See [`crate::kind::Policy::file_revision`].
     #[serde(skip_serializing_if = "Option::is_none")]
     file_revision: Option<NonZeroU32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    forwarders: Option<&'a Forwarders>,
 }
 
 /// One revision of a service, with the peers and related services that its members are rendered from.
@@ -80,6 +83,7 @@ pub struct Source<'a> {
     contents: BTreeMap<&'a str, &'a str>,
     secret_versions: BTreeMap<String, u64>,
     routing: Routing,
+    forwarders: Option<Forwarders>,
     targets: Vec<TargetGroup>,
     backup_keys: Vec<Name>,
     hash: String,
@@ -117,6 +121,7 @@ impl<'a> Source<'a> {
             contents: row.pins.replaced(revision),
             secret_versions: super::secret_versions::of(state, spec)?,
             routing: super::routing::of(state, service, spec),
+            forwarders: super::forwarders::of(state, service),
             targets: targets::shared(state, spec),
             backup_keys: crate::facts::secrets::backup_keys(state, service),
             hash: String::new(),
@@ -162,6 +167,7 @@ impl<'a> Source<'a> {
             // Only once no older coordinator can become the leader and render the old file again.
             file_revision: NonZeroU32::new(self.kind.policy(self.spec).file_revision)
                 .filter(|_| self.state.format >= FORMAT_4),
+            forwarders: self.forwarders.as_ref(),
         }))
     }
 
@@ -302,6 +308,7 @@ impl Draft<'_> {
             newcomer: self.newcomer,
             secret_versions: &source.secret_versions,
             routing: &source.routing,
+            forwarders: source.forwarders.as_ref(),
             targets: &[self.targets.as_slice(), &source.targets].concat(),
             assignment: &self.assignment.clone().unwrap_or_default(),
             backup_keys: &source.backup_keys,

@@ -9,6 +9,7 @@ mod class;
 mod copies;
 pub(crate) mod draft;
 mod entry;
+mod forwarders;
 pub(crate) mod links;
 mod others;
 mod probes;

@@ -11,7 +11,7 @@ use super::health::{running, status};
 use super::outages::fixture;
 use super::*;
 use crate::report::{bundle, readiness};
-use crate::state::format::{FORMAT_5, decode_state, encode_state};
+use crate::state::format::{FORMAT_5, FORMAT_6, decode_state, encode_state};
 use crate::state::notifications::NotifyChange;
 use crate::updates;
 
@@ -96,6 +96,7 @@ fn s3_of_0_4() -> World {
 fn an_existing_s3_service_gets_the_fix_for_policy_conditions_only_as_updates() {
     let mut world = s3_of_0_4();
     let released = s3_proxies(&world);
+    world.must(CommandKind::RaiseFormat { to: FORMAT_6 });
     world.run_for(Millis::seconds(30));
     assert_eq!((s3_proxies(&world), world.restarts.len()), (released.clone(), 0));
     assert_eq!(world.pending_updates(), "files/s3-condition-filter (reload), files/image (outage)");
@@ -108,9 +109,36 @@ fn an_existing_s3_service_gets_the_fix_for_policy_conditions_only_as_updates() {
     let spec = world.with_update("files/image");
     let files = &spec.services[&name("files")];
     assert_eq!(files.image(), Some("muster/minio:2026-02-12-p2"));
-    let new = running(FORMAT_5, json!({ "files": { "kind": "s3", "defaults": 2, "image": files.image() } }));
+    let new = running(FORMAT_6, json!({ "files": { "kind": "s3", "defaults": 2, "image": files.image() } }));
     assert_eq!((new.pending_updates(), s3_proxies(&new)), (String::new(), s3_proxies(&world)));
     assert_ne!(s3_proxies(&new), released);
+}
+
+#[test]
+fn s3_learns_the_addresses_of_a_new_gateway_without_a_restart() {
+    let files = json!({ "kind": "s3", "defaults": 2 });
+    let mut world = running(FORMAT_6, json!({ "files": files }));
+    let network = world.state.members.values().next().unwrap().addresses[0].network.clone();
+    let mut spec = world.state.spec().unwrap().clone();
+    let edge = json!({ "kind": "gateway", "networks": [network], "trusted_proxies": ["192.0.2.0/24"] });
+    spec.services.insert(name("edge"), serde_json::from_value(edge).unwrap());
+    world.restarts.clear();
+    world.apply_spec(&Arc::new(spec));
+    world.run_for(Millis::seconds(30));
+    let addresses = |service| {
+        let all = world.state.members.values().filter(|row| row.slot.service == name(service));
+        all.map(|row| row.addresses[0].address).collect::<std::collections::BTreeSet<_>>()
+    };
+    let file = |service, path| {
+        let member = world.state.members.values().find(|row| row.slot.service == name(service)).unwrap();
+        let files = &member.rendering.as_ref().unwrap().rendered.files;
+        files.iter().find(|file| file.path == path).unwrap().content.clone()
+    };
+    let (gateways, table) = (addresses("edge"), file("files", "/muster/forwarders"));
+    assert!(!gateways.is_empty() && world.restarts.is_empty());
+    assert!(file("files-proxy", "/muster/gateways").lines().eq(gateways.iter().map(ToString::to_string)));
+    assert!(gateways.iter().all(|it| table.contains(&format!("gateway {it} 192.0.2.0/24\n"))), "{table}");
+    assert!(addresses("files-proxy").iter().all(|it| table.contains(&format!("proxy {it}\n"))), "{table}");
 }
 
 /// A database with a build of Muster 0.3, and a host with a security update.

@@ -66,6 +66,7 @@ pub fn preview(name: &Name, spec: &ServiceSpec, platform: &PlatformSpec) -> Resu
             targets: &targets,
             assignment: &Default::default(),
             backup_keys: &[],
+            forwarders: None,
         })
     };
     peers.iter().map(render).collect()

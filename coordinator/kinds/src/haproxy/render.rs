@@ -12,7 +12,7 @@ use super::defaults_1;
 use super::{Settings, sessions};
 use crate::kind;
 use crate::kind::front::{CONNECTIONS_MIN, Check, Front, Listener, Mode, Port, Server, WriteCheck};
-use crate::kind::{RenderContext, parts, publish, tls};
+use crate::kind::{RenderContext, forwarders, parts, publish, tls};
 
 const TEMPLATE: &str = include_str!("haproxy-2.cfg");
 const HOLD: &str = include_str!("hold.lua");
@@ -42,7 +42,11 @@ pub fn limits(spec: &ServiceSpec, settings: &Settings) -> Limits {
 }
 
 pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
-    let front = front(context);
+    let mut front = front(context);
+    let is_http = |listener: &&mut Listener| listener.mode == Mode::Http && !listener.ports.is_empty();
+    for listener in front.listeners.iter_mut().filter(is_http).filter(|_| context.forwarders.is_some()) {
+        listener.options.extend(forwarders::PROXY_RULES.lines().map(|line| line.trim_start().to_owned()));
+    }
     let ask = |path: &str| Ask::Http(parts::http("GET", HEALTH_PORT, path));
     // The first process is HAProxy's master, which keeps the old workers if the new configuration is invalid.
     let reload =
@@ -50,6 +54,7 @@ pub fn render(context: &RenderContext<'_>, settings: &Settings) -> Rendered {
     let reloaded =
         |path: &str, text: String| parts::file(path, text, 0o444, OnChange::Reload("reload".to_owned()));
     let mut files = vec![reloaded("/muster/haproxy.cfg", config(&front, settings.connections))];
+    files.extend(context.forwarders.map(|it| reloaded(forwarders::GATEWAYS_FILE, it.gateway_list())));
     let owner = context.owner.filter(|_| front.terminates_tls());
     files.extend(owner.map(|(name, ..)| tls::file(name, "reload")));
     files.extend(front.holds.then(|| reloaded(HOLD_AT, HOLD.to_owned())));

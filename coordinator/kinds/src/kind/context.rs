@@ -9,6 +9,7 @@ use muster_model::spec::{PlatformSpec, ServiceSpec};
 use serde::Serialize;
 
 use super::discovery::TargetGroup;
+use super::forwarders::Forwarders;
 use super::routing::Routing;
 
 /// A member as its peers see it when they are rendered.
@@ -53,6 +54,8 @@ pub struct RenderContext<'a> {
     pub secret_versions: &'a BTreeMap<String, u64>,
     /// The platform's routes and their backends; empty unless the service is a gateway.
     pub routing: &'a Routing,
+    /// Absent unless the service or its owner [checks addresses](super::routing::Routable::checks_client_addresses).
+    pub forwarders: Option<&'a Forwarders>,
     /// Everything that can be scraped; empty unless the service has the role `metrics`.
     pub targets: &'a [TargetGroup],
     /// The member's lineage and order; empty unless it is a backup container.

@@ -22,6 +22,7 @@ pub mod engine_version;
 mod facts;
 mod failover;
 mod fencing;
+pub mod forwarders;
 pub(crate) mod front;
 pub mod growth;
 mod layout;

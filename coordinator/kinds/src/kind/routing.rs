@@ -16,6 +16,11 @@ pub trait Routable: Sync {
     /// # Errors
     /// The port cannot be routed, or there is no default. The problem's path is `port`.
     fn http_port(&self, spec: &ServiceSpec, port: Option<u16>) -> Result<HttpPort, Problem>;
+
+    /// Whether it grants access by a client's address. It and its children are then rendered with their forwarders.
+    fn checks_client_addresses(&self) -> bool {
+        false
+    }
 }
 
 /// A port of a service that speaks HTTP.

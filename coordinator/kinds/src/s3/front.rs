@@ -10,7 +10,7 @@ use super::{CONSOLE_PORT, CONSOLE_TLS_PORT, PORT, TLS_PORT, capacity, metrics};
 use crate::kind::correction::{Correction, Part, Severity};
 use crate::kind::front::{self, Check, Front, Listener, Mode, Port, Role, Server, WriteCheck, hold};
 use crate::kind::tls::Tls;
-use crate::kind::{Child, Peer, parts};
+use crate::kind::{Child, Peer, forwarders, parts};
 
 /// The listener for objects.
 const LISTENER: &str = "s3";
@@ -45,13 +45,17 @@ const CONDITIONS: &str = include_str!("conditions.cfg");
 /// Passes on the client's scheme, which the servers use in the URLs that they return.
 const SCHEME: &str = "http-request set-header X-Forwarded-Proto https if { ssl_fc }";
 
-/// Adds [`CONDITIONS`] to the proxies.
+/// Adds [`CONDITIONS`] to the proxies, and makes them report each client's true address.
 pub const CONDITION_FILTER: Correction = Correction {
     code: "s3-condition-filter",
     summary: "the proxies refuse requests that override the conditions of a policy, such as anonymous reads of old versions",
     severity: Severity::Security,
     is_in: |rendered| rendered.files.iter().any(|file| file.content.contains("acl sets_condition ")),
-    parts: &[Part::Text { path: "/muster/haproxy.cfg", old: "", new: CONDITIONS }],
+    parts: &[
+        Part::Text { path: "/muster/haproxy.cfg", old: "", new: CONDITIONS },
+        Part::Text { path: "/muster/haproxy.cfg", old: "", new: forwarders::PROXY_RULES },
+        Part::File(forwarders::GATEWAYS_FILE),
+    ],
 };
 
 /// The child service of the proxies.

@@ -15,7 +15,7 @@ use super::defaults_1;
 use super::settings::{Mode, Settings};
 use super::{CONSOLE_PORT, GATE_PORT, PORT, capacity};
 use crate::kind::tls::Tls;
-use crate::kind::{RenderContext, parts};
+use crate::kind::{RenderContext, forwarders, parts};
 
 /// User and group of the image.
 const USER: UserIds = UserIds { uid: 9000, gid: 9000 };
@@ -182,10 +182,14 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
         let address = parts::address(peer, &settings.network);
         hosts.push_str(&format!("{address} {}-{}\n", context.service, peer.slot));
     }
-    vec![
+    let mut files = vec![
         parts::file("/muster/secrets/root-user", ROOT.to_owned(), 0o400, OnChange::Restart),
         parts::file("/muster/secrets/root-password", password, 0o400, OnChange::Restart),
         // Rewritten in place, because a running server resolves its peers again.
         parts::file("/etc/hosts", hosts, 0o444, OnChange::None),
-    ]
+    ];
+    // Needs no correction: a running server gets the file without a restart, and an older image ignores it.
+    let table = context.forwarders.map(forwarders::Forwarders::table);
+    files.extend(table.map(|text| parts::file(forwarders::TABLE_FILE, text, 0o444, OnChange::None)));
+    files
 }

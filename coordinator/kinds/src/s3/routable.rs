@@ -52,4 +52,8 @@ impl Routable for S3 {
         };
         Ok(HttpPort { port, listed: true, networks, child, tls, check: Some(check) })
     }
+
+    fn checks_client_addresses(&self) -> bool {
+        true
+    }
 }

@@ -25,15 +25,15 @@ const (
 	storageClassHeader = "X-Amz-Storage-Class"
 	taggingHeader      = "X-Amz-Tagging"
 	existingTagPrefix  = "ExistingObjectTag/"
+	requestTagPrefix   = "RequestObjectTag/"
+	requestTagKeys     = "RequestObjectTagKeys"
 )
 
 var (
 	// MinIO's handlers pass values to the conditions in these headers.
 	handlerHeaders = []string{"Prefix", "Delimiter", "X-Amz-Signature-Age"}
 	// These determine the type of authentication, and describe the client.
-	clientHeaders = []string{
-		"Authorization", "Content-Type", payloadHashHeader, "User-Agent", "Referer", "X-Forwarded-For", "X-Real-Ip", "Forwarded",
-	}
+	clientHeaders     = []string{"Authorization", "Content-Type", payloadHashHeader, "User-Agent", "Referer"}
 	encryptionHeaders = []string{
 		"X-Amz-Server-Side-Encryption", "X-Amz-Server-Side-Encryption-Customer-Algorithm", "X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id",
 	}
@@ -61,7 +61,7 @@ func guardConditions(next http.Handler) http.Handler {
 			writeErrorResponse(r.Context(), w, *denied("This request may not have, or repeat, " + header + "."), r.URL)
 			return
 		}
-		if r.Method == http.MethodPut {
+		if r.Method == http.MethodPut || readsWithoutTags(r) {
 			lookup := sync.OnceValue(func() map[string]string { return readStoredTags(r) })
 			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), storedTagsKey{}, lookup)))
 			return
@@ -100,14 +100,36 @@ func getConditionValues(r *http.Request, location string, cred auth.Credentials)
 	reduced.URL = &url.URL{RawQuery: reduced.Form.Encode()}
 	values := upstreamGetConditionValues(&reduced, location, cred)
 	values["versionid"] = []string{effectiveVersion(r, query)}
+	delete(values, "SourceIp")
+	if address := clientAddress(r); address.IsValid() {
+		values["SourceIp"] = []string{address.String()}
+	}
 	if r.Method == http.MethodPut || r.Method == http.MethodPost {
 		// Here the tagging header has the client's new tags. Otherwise, the handler has put the stored ones there.
 		maps.DeleteFunc(values, func(key string, _ []string) bool { return strings.HasPrefix(key, existingTagPrefix) })
-		lookup, found := r.Context().Value(storedTagsKey{}).(func() map[string]string)
-		if found && cred.AccessKey != globalActiveCred.AccessKey {
-			for key, value := range lookup() {
-				values[existingTagPrefix+key] = []string{value}
-			}
+	}
+	lookup, found := r.Context().Value(storedTagsKey{}).(func() map[string]string)
+	if found && cred.AccessKey != globalActiveCred.AccessKey {
+		for key, value := range lookup() {
+			values[existingTagPrefix+key] = []string{value}
+		}
+	}
+	return values
+}
+
+// formConditionValues adds the fields of an upload form that take the place of an upload's headers.
+func formConditionValues(r *http.Request, form http.Header, cred auth.Credentials) map[string][]string {
+	values := getConditionValues(r, "", cred)
+	keepFirst(values, form, encryptionHeaders...)
+	if classes := form[storageClassHeader]; len(classes) > 0 {
+		// The handler stores them in this form.
+		values[storageClassHeader] = []string{strings.Join(classes, ",")}
+	}
+	// The handler refuses tags that do not parse.
+	if given, err := tags.ParseObjectXML(strings.NewReader(form.Get(postPolicyBucketTagging))); err == nil {
+		for key, value := range given.ToMap() {
+			values[requestTagPrefix+key] = []string{value}
+			values[requestTagKeys] = append(values[requestTagKeys], key)
 		}
 	}
 	return values
@@ -166,16 +188,30 @@ func effectiveVersion(r *http.Request, query url.Values) string {
 	return version
 }
 
-// readStoredTags returns the tags of a copy's source, or those that PutObjectTagging replaces.
+// readsWithoutTags reports whether a request reads an object through a handler that does not pass its tags to the conditions.
+func readsWithoutTags(r *http.Request) bool {
+	return r.Method == http.MethodGet && r.URL.Query().Has("attributes") || readsArchive(r)
+}
+
+// readsArchive reports whether a request reads a file in a ZIP archive.
+func readsArchive(r *http.Request) bool {
+	readsSetting := slices.ContainsFunc([]string{"acl", "attributes", "legal-hold", "retention", "tagging", "uploadId"}, r.URL.Query().Has)
+	return r.Header.Get(xMinIOExtract) == "true" && (r.Method == http.MethodHead || r.Method == http.MethodGet && !readsSetting)
+}
+
+// readStoredTags returns the tags of the object that is copied or read, or those that PutObjectTagging replaces.
 func readStoredTags(r *http.Request) map[string]string {
 	query, store := r.URL.Query(), newObjectLayerFn()
 	var bucket, object string
 	if source := copySourceOf(r); source != nil {
 		bucket, object = path2BucketObject(source.Path)
 		object = trimLeadingSlash(object)
-	} else if query.Has("tagging") {
+	} else if query.Has("tagging") || readsWithoutTags(r) {
 		bucket = mux.Vars(r)["bucket"]
 		object, _ = unescapePath(mux.Vars(r)["object"])
+		if archive, _, err := splitZipExtensionPath(object); err == nil && readsArchive(r) {
+			object = archive
+		}
 	}
 	if store == nil || object == "" {
 		return nil
