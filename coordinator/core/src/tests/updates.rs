@@ -121,9 +121,9 @@ fn s3_learns_the_addresses_of_a_new_gateway_without_a_restart() {
     let network = world.state.members.values().next().unwrap().addresses[0].network.clone();
     let mut spec = world.state.spec().unwrap().clone();
     let edge = json!({ "kind": "gateway", "networks": [network], "trusted_proxies": ["192.0.2.0/24"] });
-    spec.services.insert(name("edge"), serde_json::from_value(edge).unwrap());
+    Arc::make_mut(&mut spec).services.insert(name("edge"), serde_json::from_value(edge).unwrap());
     world.restarts.clear();
-    world.apply_spec(&Arc::new(spec));
+    world.apply_spec(&spec);
     world.run_for(Millis::seconds(30));
     let addresses = |service| {
         let all = world.state.members.values().filter(|row| row.slot.service == name(service));
