@@ -221,9 +221,10 @@ pub enum Command {
     /// Print the spec in force, or its drift from the last applied file
     #[command(subcommand)]
     Spec(SpecCommand),
-    /// Show the health of the platform or of one service
+    /// Show the health of the platform, of one service or of one host
     Status {
-        /// Only this service, in detail
+        /// Only this service or host, in detail
+        #[arg(value_name = "SERVICE|HOST")]
         service: Option<Name>,
         /// Redraw every second
         #[arg(short, long)]

@@ -12,7 +12,7 @@ use muster_model::reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::{
     EventView, HealthWord, MemberFailure, MemberView, OperationState, OperationView, PlatformView,
-    SECRET_NOT_SET, ServiceView,
+    ProblemView, SECRET_NOT_SET, ServiceView,
 };
 use muster_proto::control::{EventsRequest, OperationsRequest};
 
@@ -199,9 +199,12 @@ pub async fn settled(
             drop(display);
             return Err(failure.into());
         }
-        if moving.is_empty() && unhealthy(&view, &without(services, &still, &view)).is_empty() {
+        let stops = disk_stops(&view, services);
+        let mut awaited = without(services, &still, &view);
+        awaited.retain(|name| stops.iter().all(|stop| stop.about != name.as_str()));
+        if moving.is_empty() && unhealthy(&view, &awaited).is_empty() {
             let idle = view.at.since(*idle_since.get_or_insert(view.at));
-            let all_done = still.is_empty() && outdated(&view, services).is_empty();
+            let all_done = still.is_empty() && stops.is_empty() && outdated(&view, services).is_empty();
             let is_starting = |one: &ServiceView| one.members.iter().all(|member| member.failure.is_none());
             let has_time = tokio::time::Instant::now() + POLL < deadline;
             let enough = match all_done {
@@ -213,6 +216,11 @@ pub async fn settled(
                 drop(display);
                 still.first().map_or(Ok(()), |one| require_success(one))?;
                 check_ended(client, services, before, &view).await?;
+                if let Some(stop) = stops.first() {
+                    let failure =
+                        Failure::new(Exit::Paused, clean(&stop.summary)).code("stopped-for-disk-space");
+                    return Err(failure.hint(clean(&stop.details.join("; "))).into());
+                }
                 return check_revisions(&view, services).map(|()| view);
             }
         } else {
@@ -224,6 +232,13 @@ pub async fn settled(
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// The problems of the services with members that are stopped for disk space. Waiting does not start those again.
+fn disk_stops<'a>(view: &'a PlatformView, services: &BTreeSet<Name>) -> Vec<&'a ProblemView> {
+    let is_ours =
+        |problem: &&ProblemView| services.iter().any(|name| problem.id == format!("disk-stop/{name}"));
+    view.problems.iter().filter(is_ours).collect()
 }
 
 /// The failure for a gateway whose floating address no host can take. Waiting does not fix that.

@@ -35,7 +35,7 @@ pub enum ServiceCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Start a stopped service
+    /// Start a stopped service, or resume members that were stopped for disk space
     Start {
         /// The service
         service: Name,

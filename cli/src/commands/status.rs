@@ -1,11 +1,11 @@
-//! `muster status` and `muster ps`: the state of the platform or of one service.
+//! `muster status` and `muster ps`: the state of the platform, of one service or of one host.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use muster_model::ids::Name;
 use muster_model::time::Millis;
-use muster_model::view::{MemberView, PlatformView, ServiceView};
+use muster_model::view::{HostView, MemberView, PlatformView, ServiceView};
 use muster_runtime::error_code;
 use serde::Serialize;
 use serde_json::json;
@@ -90,6 +90,7 @@ fn page(app: &App, view: &PlatformView, service: Option<&Name>) -> Result<String
     let paint = if view.stale.is_some() { Paint::new(false) } else { app.console.paint };
     let page = match service {
         None => pages::platform(view, paint),
+        Some(name) if let Some(host) = host_named(view, name) => pages::host(view, host, paint),
         Some(name) => pages::service(view, find(view, name)?, paint),
     };
     Ok(pages::stale_heading(view, app.console.paint) + &page)
@@ -114,9 +115,21 @@ pub fn print_json(app: &App, value: &impl Serialize, is_stale: bool) -> Result<(
     if is_stale { app.console.json(&last_known(value)) } else { app.console.json(value) }
 }
 
-/// Restricts the view to one service and its child services.
+/// A service of the same name comes first.
+fn host_named<'a>(view: &'a PlatformView, name: &Name) -> Option<&'a HostView> {
+    view.hosts
+        .iter()
+        .find(|host| host.name == *name)
+        .filter(|_| view.services.iter().all(|one| one.name != *name))
+}
+
+/// Restricts the view to one service and its child services, or to one host and its members.
 fn narrowed(mut view: PlatformView, service: Option<&Name>) -> Result<PlatformView> {
-    if let Some(name) = service {
+    if let Some(name) = service.filter(|name| host_named(&view, name).is_some()) {
+        view.hosts.retain(|host| host.name == *name);
+        view.services.iter_mut().for_each(|one| one.members.retain(|member| member.host == *name));
+        view.services.retain(|one| !one.members.is_empty());
+    } else if let Some(name) = service {
         find(&view, name)?;
         view.services.retain(|one| one.name == *name || one.owner.as_ref() == Some(name));
         let names: Vec<Name> = view.services.iter().map(|one| one.name.clone()).collect();

@@ -1,4 +1,4 @@
-//! `muster top`: the CPU and memory use of members, beside their limits.
+//! `muster top`: the CPU, memory and disk use of members, beside their limits.
 
 use anyhow::Result;
 use muster_model::ids::Name;
@@ -28,19 +28,32 @@ pub async fn run(app: &App, args: &TopArgs) -> Result<Exit> {
     } else if view.members.is_empty() {
         app.console.say("No member is running.")?;
     } else {
-        let mut table =
-            Table::new(&["SLOT", "HOST", "CPU", "CPU LIMIT", "MEMORY", "MEMORY LIMIT", "MEMORY %", "NOTE"]);
+        let mut table = Table::new(&[
+            "SLOT",
+            "HOST",
+            "CPU",
+            "CPU LIMIT",
+            "MEMORY",
+            "MEMORY LIMIT",
+            "MEMORY %",
+            "DISK",
+            "DISK GROWTH",
+            "NOTE",
+        ]);
         view.members.iter().for_each(|member| table.row(Tone::Plain, cells(member)));
         app.console.say(table.render(app.console.paint))?;
     }
     Ok(Exit::Ok)
 }
 
-fn cells(member: &MemberUsageView) -> [String; 8] {
+fn cells(member: &MemberUsageView) -> [String; 10] {
     let cpu = |millis: u32| format!("{:.1}%", f64::from(millis) / 10.0);
     let (memory, limit) = (member.usage.map(|usage| usage.memory_bytes), member.memory_limit_bytes);
     let share = memory.and_then(|used| used.saturating_mul(100).checked_div(limit?));
     let note = member.unavailable.map_or("", |why| match why {
+        UsageUnavailable::NotRunning if member.disk.is_some_and(|disk| disk.stopped.is_some()) => {
+            "stopped for disk space"
+        }
         UsageUnavailable::NotRunning => "not running",
         UsageUnavailable::NoResponse => "its host does not respond",
         UsageUnavailable::AgentTooOld => "its agent needs an upgrade",
@@ -54,6 +67,11 @@ fn cells(member: &MemberUsageView) -> [String; 8] {
         memory.map(size),
         limit.map(size),
         share.map(|share| format!("{share}%")),
+        member.disk.map(|disk| match disk.limit_bytes {
+            Some(limit) => format!("{} of {}", size(disk.bytes), size(limit)),
+            None => size(disk.bytes),
+        }),
+        member.disk.and_then(|disk| disk.growth.label()),
         Some(note.to_owned()),
     ]
     .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))

@@ -2,6 +2,7 @@
 
 pub mod backups;
 pub mod catalog;
+mod disk;
 pub mod drill;
 mod explain;
 pub mod failures;
@@ -16,6 +17,7 @@ mod updates;
 #[cfg(test)]
 pub(crate) mod sample;
 
+pub use disk::host;
 pub use explain::{explanation, losses};
 pub use muster_model::view::labels::{CREATING, STOPPED, member_state, operation_word, ready_members};
 pub use operations::{operation_name, operation_title, operations};

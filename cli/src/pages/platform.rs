@@ -120,9 +120,15 @@ fn host_line(all: &[HostView], is_last_known: bool, paint: Paint) -> String {
 }
 
 fn services(view: &PlatformView) -> Table {
-    let headers = ["NAME", "KIND", "HEALTH", "MEMBERS", "PRIMARY", "REVISION", "VERSION"];
-    let columns = headers.len() - usize::from(view.services.iter().all(|service| service.version.is_none()));
-    let mut table = Table::new(&headers[..columns]);
+    let headers = ["NAME", "KIND", "HEALTH", "MEMBERS", "PRIMARY", "REVISION", "VERSION", "DISK"];
+    let is_shown = |header: &&str| match *header {
+        "VERSION" => view.services.iter().any(|service| service.version.is_some()),
+        "DISK" => {
+            view.services.iter().flat_map(|service| &service.members).any(|member| member.disk.is_some())
+        }
+        _ => true,
+    };
+    let mut table = Table::new(&Vec::from_iter(headers.into_iter().filter(is_shown)));
     for service in &view.services {
         let indent = if service.owner.is_some() { "  " } else { "" };
         let (health, tone) = health_word(service);
@@ -136,9 +142,11 @@ fn services(view: &PlatformView) -> Table {
                 leader(service),
                 service.revision.to_string(),
                 service.version.clone().unwrap_or_default(),
+                super::disk::largest(service),
             ]
             .into_iter()
-            .take(columns),
+            .zip(headers)
+            .filter_map(|(cell, header)| is_shown(&header).then_some(cell)),
         );
     }
     table

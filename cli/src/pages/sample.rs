@@ -89,6 +89,7 @@ fn host(number: u64, liveness: Liveness) -> HostView {
         },
         members: 3,
         conditions: Vec::new(),
+        disk: None,
     }
 }
 
@@ -109,6 +110,7 @@ pub fn service(text: &str, kind: &str, members: u32, word: HealthWord, revision:
         restarts: 0,
         detail: String::new(),
         failure: None,
+        disk: None,
     };
     ServiceView {
         standby: Default::default(),

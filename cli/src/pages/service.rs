@@ -43,7 +43,8 @@ pub fn service(view: &PlatformView, one: &ServiceView, paint: Paint) -> String {
         view,
         &Vec::from_iter(family.clone().map(|it| it.name.as_str())),
     );
-    section(&mut text, paint, "Failures", failures::of_members(family.flat_map(|it| &it.members)));
+    section(&mut text, paint, "Failures", failures::of_members(family.clone().flat_map(|it| &it.members)));
+    section(&mut text, paint, "Disk", super::disk::lines(family.flat_map(|it| &it.members), paint));
     let pending = one.pending.iter().map(|what| format!("pending: {}", clean(what)));
     section(&mut text, paint, "State", one.details.iter().map(|line| clean(line)).chain(pending));
     section(

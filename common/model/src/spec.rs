@@ -289,6 +289,10 @@ pub struct ResourceSpec {
     /// The maximum number of processes in each member's container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pids: Option<u32>,
+    /// For an app or a catalog service: a member is stopped if its volumes and its container's own files grow beyond this
+    /// size, such as `20GiB`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<Size>,
 }
 
 /// How a new revision is rolled out.

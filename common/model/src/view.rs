@@ -1,6 +1,7 @@
 //! The views that the coordinator builds and the CLI prints. Their fields are the stable keys of `-o json`.
 
 mod backup;
+mod disk;
 mod drill_schedule;
 mod failure;
 mod finding;
@@ -9,6 +10,7 @@ mod kept;
 pub mod labels;
 
 pub use backup::*;
+pub use disk::*;
 pub use drill_schedule::*;
 pub use failure::*;
 pub use finding::*;
@@ -276,6 +278,9 @@ pub struct HostView {
     pub members: u32,
     /// The problems that the host's agent reports.
     pub conditions: Vec<Condition>,
+    /// What uses the host's disk space; absent until its agent has measured that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<HostDiskView>,
 }
 
 /// The status of one service.
@@ -362,6 +367,9 @@ pub struct MemberView {
     /// Why the member's container does not work, or how it exited in the last minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
+    /// The member's disk space; absent until its agent has measured it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<MemberDiskView>,
 }
 
 /// The state of an operation.

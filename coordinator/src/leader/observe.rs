@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_core::observe::awaited;
 use muster_core::observe::reports::from_report;
+use muster_core::observe::{awaited, disk_space};
 use muster_core::state::CaFollower;
 use muster_core::state::command::CommandKind;
 use muster_model::ids::{HostId, LogIndex};
@@ -46,6 +46,10 @@ impl Leader {
             for (host, session) in views {
                 self.note_ca(&host, &session, &ca).await;
                 let Some(report) = session.report else { continue };
+                let sizes = disk_space::refresh(&self.parts.replica.state(), &host, &report, self.now());
+                if let Some(command) = sizes {
+                    rejected |= !self.propose_command(&command).await;
+                }
                 let state = self.parts.replica.state();
                 if settled.get(&host).is_some_and(|(at, old)| *at == state.index && Arc::ptr_eq(old, &report))
                 {

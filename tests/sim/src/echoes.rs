@@ -66,10 +66,11 @@ pub fn vitals(hosts: &mut [FakeHost], at: usize, now: u64) -> Vitals {
         }
     }
     let stalled = host.disk_stall.contains(&now).then(|| now - host.disk_stall.start);
+    let failing = host.full_disk.as_ref().map(|it| &it.failing).filter(|it| it.contains(&now));
+    let fault = stalled.map(|span| (Impairment::DiskStalled, span));
+    let fault = fault.or_else(|| Some((Impairment::DiskFailing, now - failing?.start)));
     let vitals = Vitals {
-        disk: stalled
-            .filter(|span| *span >= STALL_REPORTED)
-            .map(|span| (Impairment::DiskStalled, Millis(span))),
+        disk: fault.filter(|(_, span)| *span >= STALL_REPORTED).map(|(cause, span)| (cause, Millis(span))),
         loss_percent: pings.loss_percent.clone(),
         awaited: pings.outage.awaited(&peers, clock),
     };

@@ -9,6 +9,7 @@ use muster_agent::decide::diff::{Gates, Step, StepKind};
 use muster_agent::decide::host::{Host as Agent, Outcome};
 use muster_agent::state::persistent::PersistentState;
 use muster_model::ids::{BootId, HostId, MemberId};
+use muster_model::observed::Refusal;
 use muster_model::plan::{HostPlan, MemberPlan};
 use muster_model::time::Timestamp;
 
@@ -81,6 +82,8 @@ pub struct FakeHost {
     pub paused_until: u64,
     /// While its disk is stalled, its agent stores no plan and takes no step. Only the model of PostgreSQL stalls too.
     pub disk_stall: Range<u64>,
+    /// Set once a member has filled its disk.
+    pub full_disk: Option<crate::volumes::FullDisk>,
     /// Until this time, so many of 1,000 pings from and to it are lost.
     pub lossy: (u64, u64),
     /// `None` until its agent has pinged since its last start.
@@ -126,6 +129,7 @@ impl FakeHost {
             leaks_until: 0,
             paused_until: 0,
             disk_stall: 0..0,
+            full_disk: None,
             lossy: (0, 0),
             pings: None,
             fenced: Vec::new(),
@@ -243,6 +247,7 @@ impl FakeHost {
     pub fn gates(&self) -> Gates {
         let mut gates = Gates::default();
         let Some(plan) = self.agent.plan() else { return gates };
+        gates.options.extend(self.disk_stop().map(|stop| (stop.member, Refusal::DiskFull)));
         for member in &plan.members {
             gates.images.insert(member.rendered.image.clone());
             self.gate_inheritance(member, &mut gates);

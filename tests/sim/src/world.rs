@@ -10,6 +10,7 @@ use muster_core::state::command::{Command, CommandKind, HostRegistration, LogMet
 use muster_core::state::format::{REASONS_FORMAT, STATE_FORMAT};
 use muster_core::state::{Member, State, downgrade};
 use muster_core::{plan, reconcile};
+use muster_model::capabilities::DISK_SPACE_FEATURE;
 use muster_model::ids::{HostId, LogIndex, MemberId, Name};
 use muster_model::observed::{
     Condition, ENGINE_NOT_ANSWERING, EngineStatus, HostFacts, MemberStatus, Report, TaskAnswer,
@@ -337,6 +338,7 @@ impl World {
                     (FENCING, host.fencing),
                     (PARTIAL_FAILURES_FEATURE, host.fencing),
                     (COPIES_FEATURE, host.copies.is_some()),
+                    (DISK_SPACE_FEATURE, host.full_disk.is_some()),
                 ]
                 .into_iter()
                 .filter(|(_, has)| *has)
@@ -352,7 +354,7 @@ impl World {
             images: None,
             links: None,
             copies: host.copies.as_ref().map(|copies| copies.report(host, now)).unwrap_or_default(),
-            disk: None,
+            disk: host.disk_report(now),
         }
     }
 

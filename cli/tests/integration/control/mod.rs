@@ -118,6 +118,7 @@ fn one_host(scheduling: Scheduling, rests: bool, run: &str) -> PlatformView {
         facts: Default::default(),
         members: 0,
         conditions: Vec::new(),
+        disk: None,
     };
     PlatformView { hosts: vec![host], ..status(0, HealthWord::Healthy, vec![]) }
 }

@@ -64,8 +64,23 @@ pub fn render(page: &Page<'_>) -> Markup {
             @if hosts.is_empty() { (empty("No hosts yet. Add one with `muster host add USER@HOST`.")) }
             @else { (table(["Host", "State", "Zone", "Members", "Size", "Disk", "Agent", ""], hosts.iter().map(|host| row(page, host)))) }
         }
+        @if hosts.iter().any(|host| host.disk.is_some()) {
+            section #disks { h2 { "Disk space" } (table(["Host", "Free", "Used by"], hosts.iter().filter_map(|host| disk_row(host)))) }
+        }
         section { h2 { "Coordinators" } (table(["Address", "State", "Host", "Role"], page.view.coordinators.iter().map(coordinator))) }
     }
+}
+
+fn disk_row(host: &HostView) -> Option<[Markup; 3]> {
+    let disk = host.disk.as_ref()?;
+    Some([
+        html! { b { (host.name) } },
+        html! {
+            @for it in &disk.file_systems { div { (labels::size(it.free)) span.muted { " of " (labels::size(it.bytes)) } } }
+            @if let Some(left) = disk.full_in_ms { p.condition { "Full in " (labels::time_left(left)) } }
+        },
+        html! { @for it in &disk.consumers { div { (it.title()) " " span.muted { (it.growth.after(it.bytes)) } } } },
+    ])
 }
 
 fn row(page: &Page<'_>, host: &HostView) -> [Markup; 8] {

@@ -87,9 +87,10 @@ fn handling(problem: &ProblemView) -> Markup {
 pub fn location(view: &PlatformView, problem: &ProblemView) -> String {
     use ProblemType as Type;
     match problem.code {
-        Type::HostDown | Type::HostImpaired | Type::DiskFull | Type::CoordinatorDown | Type::QuorumLost => {
+        Type::HostDown | Type::HostImpaired | Type::CoordinatorDown | Type::QuorumLost => {
             "#/hosts".to_owned()
         }
+        Type::DiskFull if problem.id.starts_with("disk/") => "#/hosts".to_owned(),
         Type::Backup | Type::Drill => "#/recovery".to_owned(),
         Type::OperationPaused => format!("#/operations/{}", problem.about),
         _ if view.services.iter().any(|it| it.name.as_str() == problem.about) => {

@@ -53,7 +53,7 @@ pub async fn render(page: &Page<'_>, name: &str) -> Markup {
         section #members {
             h2 { "Members" }
             @if service.members.is_empty() { (empty(&format!("It has no members. `muster explain {name}` says why."))) }
-            @else { (table(["Member", "State", "Role", "Lag", "CPU", "Memory", "Started", ""], rows)) }
+            @else { (table(["Member", "State", "Role", "Lag", "CPU", "Memory", "Disk", "Started", ""], rows)) }
         }
         (activity)
         section #logs { header { h2 { "Logs" } span.muted { "Times are UTC. Scroll up to pause." } (search("Filter lines")) } (logs) }
@@ -70,7 +70,7 @@ fn can_switch(service: &ServiceView) -> bool {
         && service.members.iter().any(|member| member.primary)
 }
 
-fn member(page: &Page<'_>, service: &ServiceView, member: &MemberView, top: Option<&TopView>) -> [Markup; 8] {
+fn member(page: &Page<'_>, service: &ServiceView, member: &MemberView, top: Option<&TopView>) -> [Markup; 9] {
     let measured = top.and_then(|top| top.members.iter().find(|one| one.member == member.member));
     let (usage, limit) = (measured.and_then(|it| it.usage), measured.and_then(|it| it.memory_limit_bytes));
     let (tone, state) = matrix::member_state(service, member);
@@ -87,6 +87,11 @@ fn member(page: &Page<'_>, service: &ServiceView, member: &MemberView, top: Opti
         or_dash(usage.map(|usage| html! {
             (labels::size(usage.memory_bytes))
             @if let Some(limit) = limit { span.muted { " of " (labels::size(limit)) } (charts::gauge(usage.memory_bytes, limit)) }
+        })),
+        or_dash(member.disk.map(|disk| html! {
+            (labels::size(disk.bytes))
+            @if let Some(limit) = disk.limit_bytes { span.muted { " of " (labels::size(limit)) } (charts::gauge(disk.bytes, limit)) }
+            @if let Some(growth) = disk.growth.label() { small { (growth) } }
         })),
         html! { (or_dash(member.running_since.map(|at| page.relative(at)))) @if member.restarts > 0 { small { "restarts: " (member.restarts) } } },
         html! { @if can_switch(service) && member.ready && !member.primary { (page.button("Make primary", &promote)) } },

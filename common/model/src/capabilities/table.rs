@@ -65,6 +65,7 @@ pub static TABLE: &[Capability] = &[
     row(5, HOST_ACCESS, &[("postgres", "egress")]),
     GATEWAY_IPV6,
     CLASSES,
+    DISK_SPACE,
     feature(Agent::Optional(LAYERS_FEATURE)),
     feature(Agent::Optional(TUNNEL_FEATURE)),
     feature(Agent::Optional(plan::DISK_THAW_FEATURE)),
@@ -119,6 +120,16 @@ pub const GATEWAY_IPV6: Capability = row(5, Agent::Optional(plan::IPV6_FEATURE),
 
 /// The class of each member. Without it, members keep the priority that their containers have.
 pub const CLASSES: Capability = row(6, Agent::Optional(plan::CLASSES_FEATURE), &[]);
+
+/// The agent measures disk space, and stops a member at its limit.
+pub const DISK_SPACE_FEATURE: &str = "disk-space";
+
+/// Disk limits. They are no part of a rendering.
+pub const DISK_SPACE: Capability = row(
+    6,
+    Agent::Required(DISK_SPACE_FEATURE, |_| false),
+    &[(SERVICE, "resources.{disk,limits.disk}"), ("app", "jobs.*.resources.{disk,limits.disk}")],
+);
 
 /// The fields of 0.1, which need nothing.
 pub const BASE: Capability = row(

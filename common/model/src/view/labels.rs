@@ -3,7 +3,7 @@
 use super::{
     HealthWord, Liveness, MemberView, OperationState, RevisionCause, RevisionView, Scheduling, ServiceView,
 };
-use crate::time::Timestamp;
+use crate::time::{Millis, Timestamp};
 
 /// Shown in place of the health of a service that has never been available.
 pub const CREATING: &str = "creating";
@@ -88,6 +88,16 @@ pub fn age(now: Timestamp, then: Timestamp) -> String {
         120..7_200 => format!("{}m", seconds / 60),
         7_200..172_800 => format!("{}h", seconds / 3_600),
         _ => format!("{}d", seconds / 86_400),
+    }
+}
+
+/// The time that a forecast leaves, such as `about 3 days`.
+#[must_use]
+pub fn time_left(left: Millis) -> String {
+    match left.0 / 3_600_000 {
+        0..2 => "less than 2 hours".to_owned(),
+        hours @ 2..48 => format!("about {hours} hours"),
+        _ => format!("about {} days", left.in_days()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The CPU and memory use of members, as `muster top` shows it.
+//! The CPU, memory and disk use of members, as `muster top` shows it.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,9 @@ pub struct MemberUsageView {
     /// For a PostgreSQL replica: the bytes of WAL that it had not replayed at its last report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_bytes: Option<u64>,
+    /// The member's disk space at its agent's last report.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<super::MemberDiskView>,
 }
 
 /// The CPU and memory usage of a container.

@@ -34,7 +34,10 @@ pub fn is_creating(state: &State, name: &Name, now: Timestamp) -> bool {
             let ready = member.and_then(Member::seen).is_some_and(|seen| seen.ready);
             let was_ready =
                 were_ready.contains(Slot { service: service.clone(), index }.to_string().as_str());
-            if was_ready && !ready || member.is_some_and(|member| has_failed(state, member, now)) {
+            if was_ready && !ready
+                || member.is_some_and(|member| has_failed(state, member, now))
+                || members.get(&index).is_some_and(|(id, _)| state.disk_stop(*id).is_some())
+            {
                 return false;
             }
             starting |= !ready;

@@ -5,6 +5,7 @@ pub mod certificates;
 pub(crate) mod changes;
 pub mod connection;
 pub(crate) mod creating;
+pub mod disk_space;
 pub mod drill_schedules;
 pub(crate) mod engine_review;
 pub(crate) mod entry;

@@ -126,12 +126,21 @@ impl<'a> Group<'a> {
         if works { Ok(as_of) } else { Err(unavailable(&self.state.host_name(target))) }
     }
 
+    /// Checks that it may be given another host without an operator's request.
+    ///
+    /// # Errors
+    /// One of its members has run out of disk space.
+    pub fn may_move(&self) -> Result<(), Reason> {
+        self.members.iter().try_for_each(|(id, _)| super::disk_space::may_move(self.state, *id))
+    }
+
     /// Whether the standby takes over automatically if the host counts as lost at this time.
     ///
     /// # Errors
     /// The condition for an automatic failover that is not met.
     pub fn is_armed(&self, lost_at: Timestamp) -> Result<(), Reason> {
         let as_of = self.has_usable_copy()?;
+        self.may_move()?;
         let standby = self.standby().filter(|standby| standby.automatic).ok_or_else(manual)?;
         let is_fencing = self.all_copies(|copy| copy.stage == CopyStage::Fencing);
         if !is_fencing && lost_at.after(LEASE_OVERRUN).since(as_of) > standby.max_loss {

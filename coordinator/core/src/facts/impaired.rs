@@ -7,7 +7,7 @@ use muster_model::ids::{HostId, Name};
 use muster_model::observed::Impairment;
 use muster_model::time::Timestamp;
 
-use super::{fences, holds, kind_of, layout_of, policy_of, service_facts, survivability};
+use super::{disk_space, fences, holds, kind_of, layout_of, policy_of, service_facts, survivability};
 use crate::state::{FenceStage, Impaired, Member, State};
 
 /// Whether a service, or the one that it belongs to, has not set `auto_repair: false`.
@@ -16,7 +16,7 @@ pub fn allows_repair(state: &State, name: &Name) -> bool {
     state.services.get(state.root(name)).is_some_and(|service| service.spec.auto_repair != Some(false))
 }
 
-/// Whether a service's failover from this impaired host waits, because it has failed over too often.
+/// Whether a service's failover from this impaired host waits, because it has failed over too often or has filled the disk.
 #[must_use]
 pub fn is_held(state: &State, name: &Name, host: &HostId) -> bool {
     state.hosts.get(host).and_then(|row| row.impaired.as_ref()).is_some_and(|it| it.held.contains(name))
@@ -32,9 +32,14 @@ pub fn of(state: &State, host: &HostId, cause: Impairment, now: Timestamp) -> Im
         held: state.roles_on(host).into_iter().collect(),
     });
     let cause = impaired.cause;
-    impaired
-        .held
-        .retain(|name| holds::failover_limits(state, name, now).iter().any(|(limited, _)| *limited == cause));
+    let has_filled = |name: &Name| {
+        let mut here = state.members.of(name).filter(|(_, row)| row.host == *host);
+        cause == Impairment::DiskFailing && here.any(|(id, row)| disk_space::has_filled(state, id, row))
+    };
+    impaired.held.retain(|name| {
+        has_filled(name)
+            || holds::failover_limits(state, name, now).iter().any(|(limited, _)| *limited == cause)
+    });
     impaired
 }
 

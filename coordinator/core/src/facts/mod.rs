@@ -5,6 +5,7 @@ pub mod backups;
 pub mod capabilities;
 pub mod clones;
 pub mod copies;
+pub mod disk_space;
 pub mod drill;
 pub mod drill_schedule;
 pub mod entry;

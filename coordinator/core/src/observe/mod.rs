@@ -2,6 +2,7 @@
 
 pub mod awaited;
 pub mod copies;
+pub mod disk_space;
 mod failures;
 pub(crate) mod findings;
 mod impairment;

@@ -8,6 +8,7 @@ use muster_model::plan::PORTS_UNREACHABLE;
 
 use super::failures::with_failure;
 use super::findings;
+use crate::facts::disk_space;
 use crate::kinds::{self, gateway::routes::is_gateway};
 use crate::model::observed::Observed;
 use crate::state::command::{Command, CommandKind, Observation};
@@ -18,7 +19,7 @@ use crate::state::{Host, Member, Phase, State};
 const FOUND_MAX: usize = 50;
 
 /// The commands that record a report's changes. It is ignored if its host is unknown, down, or has another boot ID. For an
-/// impaired host, only the facts and the plan's generation count.
+/// impaired host, only the facts, the disk space and the plan's generation count.
 #[must_use]
 pub fn from_report(state: &State, id: &HostId, report: &Report) -> Vec<Command> {
     let present = |host: &&Host| host.receives_plans() && host.boot.as_ref() == Some(&report.boot);
@@ -30,6 +31,7 @@ pub fn from_report(state: &State, id: &HostId, report: &Report) -> Vec<Command> 
         false => super::copies::accepted(state, id, report.generation),
     });
     commands.extend(facts(id, host, report));
+    commands.extend(super::disk_space::urgent(state, id, host, report));
     if host.is_up() {
         commands.extend(observation(state, id, report));
         commands.extend(inventory(state, id, host, report));
@@ -96,6 +98,10 @@ fn observation(state: &State, id: &HostId, report: &Report) -> Option<Command> {
             let row = state.members.get(&status.member)?;
             let mut seen = interpret(state, row, status, report.engine.answering)?;
             seen.findings = findings::of(state, row, status);
+            let mut stops = report.disk.iter().flat_map(|disk| &disk.stopped);
+            if let Some(stop) = stops.find(|stop| stop.member == status.member && !seen.running) {
+                seen.detail = disk_space::describe(stop).to_string();
+            }
             if seen.ready && is_unreachable_gateway(state, row, report) {
                 (seen.ready, seen.caught_up) = (false, false);
                 "its ports are unreachable: Docker's firewall rules are missing".clone_into(&mut seen.detail);

@@ -23,6 +23,7 @@ mod watchdog;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::Ipv4Net;
+use muster_model::capabilities::DISK_SPACE;
 use muster_model::ids::{Generation, HostId, MemberId, Name, Revision, Slot};
 use muster_model::image::pin::MemberImages;
 use muster_model::network::{HostNetwork, Mesh, MeshPeer, NetworkPlan};
@@ -155,6 +156,7 @@ impl<'a> Plans<'a> {
                 .flat_map(|(id, row)| probes::added(state, row).map(|it| (*id, it)))
                 .collect(),
             watchdogs: active.iter().filter_map(|(id, row)| Some((*id, watchdog::of(state, row)?))).collect(),
+            disk_limits: active.iter().filter_map(|(id, row)| Some((*id, disk_limit(state, row)?))).collect(),
             outdated_setups: active
                 .iter()
                 .filter(|(_, row)| has_outdated_setup(state, row))
@@ -196,6 +198,8 @@ struct Outline<'a> {
     outdated_setups: Vec<MemberId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     watchdogs: Vec<(MemberId, Watchdog)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    disk_limits: Vec<(MemberId, u64)>,
     discard: Vec<MemberId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     purge: Vec<muster_model::plan::Purge>,
@@ -237,6 +241,12 @@ fn has_outdated_setup(state: &State, member: &Member) -> bool {
     member.rendering.as_ref().filter(|own| own.rendered.has_ledger()).is_some_and(|own| {
         state.services.get(&member.slot.service).is_some_and(|service| service.revision != own.revision)
     })
+}
+
+/// The limit of the newest revision. It is not part of the rendering, so a change needs no new container.
+fn disk_limit(state: &State, member: &Member) -> Option<u64> {
+    let limit = state.services.get(&member.slot.service)?.spec.resources.disk?;
+    DISK_SPACE.is_available(state.format, &state.hosts.get(&member.host)?.facts).then_some(limit.0)
 }
 
 /// The versions of changed secrets across the platform. Resending a plan for another host's secret is harmless.
@@ -298,7 +308,7 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
         images: images::of_member(state, member),
         watchdog: watchdog::of(state, member),
         class: class::of(state, member),
-        disk_limit: None,
+        disk_limit: disk_limit(state, member),
         hash: Once::default(),
         links: links.of_member(member),
     })

@@ -66,19 +66,6 @@ checks!(
         }
     }
 
-    fn disk(platform: &Platform<'_>, found: &mut Found) {
-        for Host { name, conditions, .. } in platform.state.hosts.values() {
-            let full = conditions.iter().find(|it| [DISK_FULL, DISK_NEARLY_FULL].contains(&it.code.as_str()));
-            let Some(condition) = full else { continue };
-            let urgent = condition.code == DISK_FULL;
-            let summary = format!("the disk of host {name} is {}full", if urgent { "" } else { "nearly " });
-            found
-                .problem(ProblemType::DiskFull, name, summary, "muster data ls")
-                .urgent(urgent)
-                .details([&condition.text]);
-        }
-    }
-
     fn trial(platform: &Platform<'_>, found: &mut Found) {
         for Host { name, conditions, .. } in platform.state.hosts.values() {
             let Some(condition) = conditions.iter().find(|it| it.code == TRIAL_FAILED) else { continue };
@@ -87,7 +74,7 @@ checks!(
         }
     }
 
-    /// The conditions that the checks above do not report.
+    /// The conditions that no other check reports.
     fn host_check(Platform { state, view, .. }: &Platform<'_>, found: &mut Found) {
         for (host, shown) in state.hosts.values().zip(&view.hosts) {
             let (name, impairment) = (&host.name, host.impaired.as_ref().filter(|_| has_failed(host)));

@@ -5,6 +5,7 @@ mod backups;
 mod certificates;
 mod check;
 mod coordinators;
+mod disks;
 mod gateways;
 mod hosts;
 mod jobs;
@@ -29,6 +30,7 @@ pub fn checks() -> impl Iterator<Item = &'static Check> {
     let subjects = [
         coordinators::CHECKS,
         hosts::CHECKS,
+        disks::CHECKS,
         repairs::CHECKS,
         services::CHECKS,
         backups::CHECKS,

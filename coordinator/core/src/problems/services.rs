@@ -220,6 +220,7 @@ impl Group<'_> {
             self.root.members.len() > 1 && vacant.is_some_and(|at| self.now.since(at) < STABLE);
         let handling = match self.state.holder(name).map(|(_, operation)| operation.state()) {
             Some(OperationState::NeedsOperator) => Handling::NeedsOperator,
+            None if found.get(&format!("disk-stop/{name}")).is_some() => Handling::NeedsOperator,
             _ if is_planned && lost.is_none() => Handling::Planned,
             None if !is_starting && !is_failing_over => Handling::NeedsOperator,
             _ => Handling::Repairing,
@@ -236,8 +237,9 @@ impl Group<'_> {
             HealthWord::Critical => (ProblemType::ServiceDegraded, "tolerates no further failure"),
             HealthWord::Healthy | HealthWord::Degraded => (ProblemType::ServiceDegraded, "is degraded"),
         };
-        let other =
-            ["crash-loop", "failover"].into_iter().find_map(|check| found.get(&format!("{check}/{name}")));
+        let other = ["disk-stop", "crash-loop", "failover"]
+            .into_iter()
+            .find_map(|check| found.get(&format!("{check}/{name}")));
         let other = other.map(|it| it.cause.as_ref().unwrap_or(&it.id).clone());
         found
             .problem(code, name, format!("{} {what}", part.name), self.status_command())

@@ -195,6 +195,7 @@ fn host_row(host: &Host) -> Host {
         facts: Arc::new(facts),
         engine: (true, Timestamp(0)),
         conditions: Vec::new(),
+        disk: None,
         plan_counter: 0,
         plan_hash: String::new(),
         inventory: None,

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use muster_model::ids::Name;
-use muster_model::spec::PlatformSpec;
+use muster_model::plan::Class;
+use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Diagnostic;
 use muster_spec::{DIAGNOSTICS_MAX, Parsed, Places, nearest};
 
@@ -49,6 +50,7 @@ fn check_services(Parsed { spec, places }: Parsed, options: &Options<'_>) -> Res
             found.push(unknown_kind(name, service.kind.as_str(), &places, options));
             continue;
         };
+        found.extend(disk_limit(name, service, kind.class(), &places));
         for problem in kind.validate(name, service, &spec) {
             found.push(crate::spec::claims::diagnostic(&spec, &places, name, problem));
         }
@@ -62,6 +64,15 @@ fn check_services(Parsed { spec, places }: Parsed, options: &Options<'_>) -> Res
     found.sort_by_key(|diagnostic| (diagnostic.line, diagnostic.column));
     found.truncate(DIAGNOSTICS_MAX);
     Err(found)
+}
+
+/// Only apps are stopped for disk space, so a limit on another kind would have no effect.
+fn disk_limit(name: &Name, service: &ServiceSpec, class: Class, places: &Places) -> Option<Diagnostic> {
+    (service.resources.disk.is_some() && class != Class::App).then(|| {
+        let message = format!("a service of kind `{}` cannot have a disk limit", service.kind);
+        let help = "remove it: only apps and catalog services are stopped at a limit; see docs/troubleshooting/disk-full.md";
+        places.diagnostic(&format!("services.{name}.resources.disk"), message, help)
+    })
 }
 
 fn unknown_kind(name: &Name, kind: &str, places: &Places, options: &Options<'_>) -> Diagnostic {

@@ -158,6 +158,7 @@ fn host(state: &State, local: &Local, id: &HostId, host: &Host) -> HostView {
         facts: (*host.facts).clone(),
         members: u32::try_from(state.members_on(id).count()).unwrap_or(u32::MAX),
         conditions,
+        disk: crate::describe::disk_space::host(state, host),
     }
 }
 
@@ -318,7 +319,8 @@ fn member(state: &State, local: &Local, service: &Name, id: MemberId, row: &Memb
     let host_up = state.hosts.get(&row.host).is_some_and(Host::works);
     let seen = row.seen().filter(|_| host_up && !state.awaited.hosts.contains(&row.host));
     let special = crate::status::jobs::condition(state, row);
-    let (word, detail) = special.unwrap_or_else(|| condition(state, local, service, row, host_up));
+    let (word, detail) = special
+        .unwrap_or_else(|| condition(state, local, service, row, host_up, state.disk_stop(id).is_some()));
     MemberView {
         slot: row.slot.clone(),
         member: id,
@@ -334,6 +336,7 @@ fn member(state: &State, local: &Local, service: &Name, id: MemberId, row: &Memb
         restarts: seen.map_or(0, |seen| seen.restarts),
         detail,
         failure: row.observed.as_ref().filter(|_| host_up).and_then(|seen| seen.failure.clone()),
+        disk: crate::describe::disk_space::member(state, id, None),
     }
 }
 
@@ -344,6 +347,7 @@ fn condition(
     service: &Name,
     row: &Member,
     host_up: bool,
+    is_out_of_space: bool,
 ) -> (&'static str, String) {
     if !row.is_planned() {
         let text = if host_up {
@@ -385,7 +389,7 @@ fn condition(
         Some(seen) => {
             let word = if seen.running {
                 "running"
-            } else if seen.stopped {
+            } else if seen.stopped || is_out_of_space {
                 "stopped"
             } else {
                 "starting"

@@ -10,7 +10,7 @@ use super::*;
 use crate::placement::agents::ignores_a_field;
 use crate::spec::spec_file::Options;
 use crate::spec::{schema, validate};
-use crate::state::format::{BASE_FORMAT, FORMAT_4, FORMAT_5, STATE_FORMAT};
+use crate::state::format::{BASE_FORMAT, FORMAT_4, FORMAT_5, FORMAT_6, STATE_FORMAT};
 
 /// The paths of all fields that a part of the schema `root` describes.
 fn paths(root: &Value, schema: &Value) -> BTreeSet<String> {
@@ -98,6 +98,7 @@ fn a_field_is_refused_until_the_state_has_its_format() {
         (service("kind: mariadb, query_statistics: false"), FORMAT_5, "services.it.query_statistics"),
         (service("kind: gateway, ipv6: false"), FORMAT_5, "services.it.ipv6"),
         (app(strategy), FORMAT_5, "services.it.update.strategy"),
+        (app("resources: { disk: 1GiB }"), FORMAT_6, "services.it.resources.disk"),
         (service("kind: loki, auto_repair: false"), FORMAT_4, "services.it.auto_repair"),
     ] {
         let yaml = format!("muster: 1\nplatform: demo\n{body}\n");

@@ -21,6 +21,8 @@ mod corrections;
 mod dependencies;
 mod deploy_faults;
 mod deploys;
+mod disk_growth;
+mod disk_space;
 mod drill_formats;
 mod drill_steps;
 mod drills;
@@ -453,6 +455,10 @@ impl World {
         if self.emptied.contains(&member.member) {
             let (detail, flags) = ("an empty directory".to_owned(), Some([MemberFlag::VolumeLost].into()));
             return Observed { detail, flags, ..Observed::default() };
+        }
+        if self.state.disk_stop(member.member).is_some() {
+            let (container_hash, restarts_done) = (member.rendered.container_hash(), member.restarts);
+            return Observed { container_hash, restarts_done, ..Observed::default() };
         }
         let is_bad = |image: &str| image.contains(&self.bad_image);
         if self.lacks_bad_image && is_bad(&member.rendered.image) {

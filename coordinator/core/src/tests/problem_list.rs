@@ -131,6 +131,7 @@ fn of_hosts(check: &str) -> Option<Case> {
         "coordinators" => Case::showing(|view| view.coordinators = vec![coordinator(1, true)]),
         "host" => Case::changed(web(), |world| world.down(1)),
         "disk" => with_condition(DISK_FULL),
+        "disk-stop" => Case::of(super::disk_space::with_stop()),
         "trial" => with_condition(TRIAL_FAILED),
         "host-check" => with_condition("clock"),
         "host-joining" => Case::changed(web(), |world| {

@@ -77,6 +77,10 @@ pub fn validate_resources(spec: &ServiceSpec, memory_min: u64) -> Vec<Problem> {
     if let Some(pids) = spec.resources.pids.filter(|pids| *pids < 16) {
         refuse("pids", format!("a limit of {pids} processes is too low"), "use 16 or more".to_owned());
     }
+    if let Some(disk) = spec.resources.disk.filter(|disk| disk.0 < 16 * MIB) {
+        let help = "use 16MiB or more; a number without a unit is in bytes";
+        refuse("disk", format!("a disk limit of {disk} is too low"), help.to_owned());
+    }
     problems
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
+use muster_core::describe::disk_space;
 use muster_core::kinds::kind;
 use muster_core::state::Member;
 use muster_model::ids::{HostId, MemberId};
@@ -55,6 +56,11 @@ impl Controls {
                 usage: usage.ok(),
                 unavailable: usage.err(),
                 lag_bytes: lag(id, row),
+                disk: disk_space::member(
+                    &state,
+                    *id,
+                    sessions.get(&row.host).and_then(|it| it.report.as_ref()?.disk.as_ref()),
+                ),
             })
         });
         let mut members: Vec<_> = members.collect();

@@ -57,6 +57,7 @@ pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Res
         facts: Arc::default(),
         engine: (false, meta.at),
         conditions: Vec::new(),
+        disk: None,
         plan_counter: 0,
         plan_hash: String::new(),
         inventory: None,

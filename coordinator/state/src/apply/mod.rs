@@ -10,6 +10,7 @@ mod backups;
 mod ca;
 mod claims;
 mod coordinator;
+mod disk;
 mod drill_history;
 mod drill_schedule;
 mod entry;
@@ -110,6 +111,9 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         }
         Kind::HostFacts { host, boot, facts, engine, conditions } => {
             host::facts(state, host, boot, facts, *engine, conditions, meta)?;
+        }
+        Kind::HostDisk { host, boot, report, forecast } => {
+            disk::record(state, host, boot, report.as_deref(), *forecast, meta)?;
         }
         Kind::AwaitReports(awaited) => state.awaited.clone_from(awaited),
         Kind::HostInventory { host, found } => host::inventory(state, host, found.as_deref(), meta)?,

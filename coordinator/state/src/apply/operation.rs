@@ -30,6 +30,7 @@ const ANSWERS_KEPT: usize = 16;
 /// * A rollback or a removal supersedes a paused update or procedure.
 /// * The replacement of a member that lost its data or its host supersedes paused work on members.
 /// * An operator's request supersedes housekeeping.
+/// * The start or restart of a member that was stopped for disk space supersedes paused work on members.
 /// * A stop supersedes any work on members.
 pub fn start(
     state: &mut State,
@@ -111,6 +112,15 @@ fn may_yield(state: &State, service: &Name, kind: &OperationKind, holder: &Opera
     match &holder.kind {
         OperationKind::Upgrade(_) | OperationKind::Remove | OperationKind::Drill(_) => false,
         _ if *kind == OperationKind::Remove && state.format >= FORMAT_5 => true,
+        OperationKind::Update
+        | OperationKind::Rollback
+        | OperationKind::RollbackTo { .. }
+        | OperationKind::Restart { .. }
+        | OperationKind::Replace { .. }
+            if resumes(state, service, kind) =>
+        {
+            true
+        }
         OperationKind::Update | OperationKind::Procedure(_) => takes_place(state, service, kind),
         // The platform restarts members for a change of the spec. A coordinator of 0.1 would refuse this.
         OperationKind::Restart { .. } if holder.actor == PLATFORM && state.pins_images() => {
@@ -125,6 +135,12 @@ fn may_yield(state: &State, service: &Name, kind: &OperationKind, holder: &Opera
         OperationKind::Stop => matches!(kind, OperationKind::Start | OperationKind::Remove),
         OperationKind::Replace { .. } | OperationKind::Start => false,
     }
+}
+
+/// Whether it resumes a member that was stopped for disk space. A paused operation may be waiting for that very member.
+fn resumes(state: &State, service: &Name, kind: &OperationKind) -> bool {
+    matches!(kind, OperationKind::Start | OperationKind::Restart { .. })
+        && state.members.of(service).any(|(id, _)| state.disk_stop(id).is_some())
 }
 
 /// Cancels operation `id` in favour of a new one.

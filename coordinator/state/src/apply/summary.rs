@@ -19,6 +19,7 @@ pub fn of(what: &Kind) -> String {
         Kind::HostImpaired { host, impaired, .. } => format!("impairment of host {host}: {impaired:?}"),
         Kind::AwaitReports(awaited) => format!("await the reports of {} hosts", awaited.hosts.len()),
         Kind::HostFacts { host, .. } => format!("facts of host {host}"),
+        Kind::HostDisk { host, .. } => format!("disk space of host {host}"),
         Kind::HostInventory { host, found: None } => format!("inventory of host {host} is settled"),
         Kind::HostInventory { host, .. } => format!("inventory of host {host}"),
         Kind::AdoptService(found) => {

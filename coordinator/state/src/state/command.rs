@@ -8,7 +8,7 @@ use ipnet::Ipv4Net;
 use muster_model::ids::{BootId, Generation, HostId, LogIndex, MemberId, Name, OperationId, Revision};
 use muster_model::image::pin::Content;
 use muster_model::image::query::Pin;
-use muster_model::observed::{Condition, HostFacts, TaskAnswer};
+use muster_model::observed::{Condition, DiskReport, HostFacts, TaskAnswer};
 use muster_model::plan::{Guard, TaskKind};
 use muster_model::reason::Reason;
 use muster_model::spec::{NetworkSpec, PlatformSpec};
@@ -123,6 +123,16 @@ pub enum CommandKind {
         engine: (bool, Timestamp),
         /// The host's problems.
         conditions: Vec<Condition>,
+    },
+    /// An agent's report on its disk space. Only in state format 6.
+    HostDisk {
+        host: HostId,
+        /// The agent's run.
+        boot: BootId,
+        /// Absent if the agent no longer measures it.
+        report: Option<Box<DiskReport>>,
+        /// See [`super::HostDisk::forecast`].
+        forecast: Option<super::Forecast>,
     },
     /// What was found on a host after a recovery and is not in the spec.
     HostInventory {

@@ -37,7 +37,8 @@ pub struct Impaired {
     pub cause: Impairment,
     /// The services whose members on it are fenced, including those of their children.
     pub services: Vec<Name>,
-    /// The services that are neither fenced nor failed over, because that has happened too often. Only in state format 5.
+    /// The services that are neither fenced nor failed over, because that has happened too often or they have filled the
+    /// disk. Only in state format 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<Name>,
 }
@@ -89,6 +90,9 @@ pub struct Host {
     pub engine: (bool, Timestamp),
     /// The problems that its agent reports.
     pub conditions: Vec<Condition>,
+    /// Its disk space. Only in state format 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<Arc<super::HostDisk>>,
     /// The counter of the last published plan; 0 before the first.
     pub plan_counter: u64,
     /// Hash of the published plan's content.

@@ -7,6 +7,7 @@ mod blocks;
 mod ca;
 mod check;
 pub mod command;
+mod disk;
 pub mod downgrade;
 pub mod drill_schedule;
 mod entry;
@@ -54,6 +55,7 @@ pub use backups::{
 pub use blocks::{Block, Blocks};
 pub use ca::{CA_KEY, CaFollower, CaRotation, CaRow};
 pub use check::Violation;
+pub use disk::{DiskHistory, Forecast, HostDisk, HourlyLows, StoppedRun};
 pub use entry::{DnsChallenge, Entry};
 pub use fence::{Fence, FenceChange, FenceStage, FenceTimes};
 pub use history::{Creation, History, RevisionRecord};

@@ -2,9 +2,10 @@
 //!
 //! A client writes to every member that its own host does not cut off, and to a standby once it is known to be ready.
 //! No member may serve after its successor, a move
-//! may lose no write, and a failover none older than `max_loss`.
+//! may lose no write, and a failover none older than `max_loss`. At the end, the app fills its disk.
 
 mod copies;
+mod full_disk;
 pub mod shared;
 
 use std::collections::BTreeSet;
@@ -17,6 +18,7 @@ use muster_model::plan::CopyStage;
 use serde_json::{Value, json};
 
 pub use self::copies::Copies;
+pub use self::full_disk::FullDisk;
 use crate::oracle::unfinished;
 use crate::restores::Quarantine;
 use crate::scenario::{Failure, RunStats, end_faults, outcome};
@@ -102,6 +104,8 @@ impl Run {
             }
             self.await_successor("the loss of its host")?;
         }
+        let repaired = repaired.max(self.repair()?);
+        self.fill_disk()?;
         Ok(repaired.max(self.repair()?))
     }
 

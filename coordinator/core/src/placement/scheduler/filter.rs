@@ -84,9 +84,20 @@ fn adopted(_: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
 }
 
 /// Excludes hosts that are low on disk space, which their existing members may need.
-fn disk(request: &Request<'_>, _: &HostId, host: &Host) -> Result<(), Exclusion> {
+fn disk(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusion> {
     // A backup sidecar stores next to nothing, and archives the logs that fill the disk.
     if policy_of(request.row).affinity == Affinity::Bound {
+        return Ok(());
+    }
+    // A job must run beside its app's volumes, and may be what frees space in them.
+    if jobs::policy(request.row).is_some()
+        && request.row.parent.as_ref().is_some_and(|parent| {
+            let mut owners = request.state.members.of(&parent.owner);
+            owners.any(|(_, row)| {
+                row.host == *id && row.rendering.as_ref().is_some_and(|it| !it.rendered.volumes.is_empty())
+            })
+        })
+    {
         return Ok(());
     }
     let short = |code: &str| code == DISK_NEARLY_FULL || code == DISK_FULL;

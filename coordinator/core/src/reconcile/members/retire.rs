@@ -366,6 +366,7 @@ fn may_replace(
     now: Timestamp,
 ) -> Result<(), Reason> {
     is_lost(state, name, service, row, now)?;
+    crate::facts::disk_space::may_move(state, id)?;
     let facts = service_facts(state, name, now).zip(kind_of(service));
     let Some((facts, kind)) = facts else { return Err(unknown_kind()) };
     kind.may_replace(&facts, id)

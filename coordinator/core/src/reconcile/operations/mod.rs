@@ -4,6 +4,7 @@ mod check;
 mod confirm;
 mod container;
 mod deploy;
+pub(super) mod disk_stop;
 pub(super) mod drill;
 pub(super) mod drill_report;
 pub(super) mod host_loss;

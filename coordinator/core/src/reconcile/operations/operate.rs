@@ -11,8 +11,8 @@ use super::reason::{step as reason, update};
 use super::replace::COPY_SPAN;
 use super::step::{Turn, gets_revision};
 use super::{
-    check, confirm, container, deploy, drill, host_loss, prepare, procedure, redundancy, replace, restart,
-    rollout, stop, surge, switchover,
+    check, confirm, container, deploy, disk_stop, drill, host_loss, prepare, procedure, redundancy, replace,
+    restart, rollout, stop, surge, switchover,
 };
 use crate::apply::apply;
 use crate::facts::{jobs, kind_of, prerequisites, service_facts, settings, soak};
@@ -61,7 +61,10 @@ fn next(turn: &Turn<'_>) -> Option<Advance> {
     if turn.operation.cancel {
         return dispatch(turn);
     }
-    if let Some(end) = confirm::superseded_restart(turn).or_else(|| replace::abort(turn)) {
+    if let Some(end) = confirm::superseded_restart(turn)
+        .or_else(|| replace::abort(turn))
+        .or_else(|| disk_stop::abort_move(turn))
+    {
         return Some(end);
     }
     let urgent = procedure::start_nested(turn).or_else(|| confirm::roll_back_failed_settings(turn));
@@ -250,13 +253,14 @@ fn dispatch(turn: &Turn<'_>) -> Option<Advance> {
     match (&turn.operation.step, &turn.operation.kind) {
         _ if is_overtaken(turn, &facts) => Some(turn.to(Step::Choose, None, update::prerequisites_changed())),
         _ if let Some(failed) = deploy::crash_loop(turn) => Some(failed),
+        _ if let Some(failed) = stopped_member(turn, &facts) => Some(failed),
         (Step::Surge { member, good_since }, _) => surge::watch(turn, *member, *good_since),
         (Step::Accounts { revision }, _) => prepare::await_accounts(turn, *revision, facts.revision),
         (Step::Check { revision }, _) => check::await_verdict(turn, *revision),
         (Step::Confirm { revision }, _) => confirm::await_actions(turn, &facts, *revision),
         (Step::Job { service, revision }, _) => prepare::await_job(turn, service, *revision, facts.revision),
         (_, OperationKind::Stop) => stop::stop(turn),
-        (_, OperationKind::Start) => Some(turn.end(Outcome::Done, update::started())),
+        (_, OperationKind::Start) => Some(disk_stop::start(turn)),
         (Step::Settle { member, good_since }, _) => settle(turn, &facts, kind, *member, *good_since),
         (Step::Switching { from, to }, _) => switchover::switching(turn, &facts, kind, *from, *to),
         (_, rollout) if rollout.is_rollout() => update(turn, &facts, kind),
@@ -267,6 +271,12 @@ fn dispatch(turn: &Turn<'_>) -> Option<Advance> {
         }
         _ => None,
     }
+}
+
+/// Fails an operation whose member was stopped for disk space. A newer revision that is not rendered yet may be the fix.
+fn stopped_member(turn: &Turn<'_>, facts: &ServiceFacts<'_>) -> Option<Advance> {
+    let failed = disk_stop::failure(turn, turn.operation.awaited_member()?)?;
+    (!turn.operation.kind.is_rollout() || rendered(turn.state, facts)).then_some(failed)
 }
 
 /// Ends a cancelled operation without undoing its steps. A rollout is put on hold so that it does not restart
@@ -350,10 +360,17 @@ fn update(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind) -> Option<
         UpdateStep::Done => confirm::finish(turn, facts, kind),
         UpdateStep::Wait(why) => match host_loss::failed_member(turn.state, facts) {
             Some(member) => recreate(turn, facts, kind, member, policy.deadline.0),
-            None => wait_or_defer(turn, facts, &why),
+            None => {
+                let failed = facts.members.iter().find_map(|it| disk_stop::failure(turn, it.member));
+                failed.or_else(|| wait_or_defer(turn, facts, &why))
+            }
         },
         UpdateStep::Recreate(member) if host_loss::is_starting(turn, member) => {
             turn.show(&why_not_ready(facts, facts.members.iter().find(|it| it.member == member)?))
+        }
+        // It serves nothing, and its full host may have no room for a successor.
+        UpdateStep::Recreate(member) if turn.state.disk_stop(member).is_some() => {
+            recreate(turn, facts, kind, member, policy.deadline.0)
         }
         UpdateStep::Recreate(_) if let ControlFlow::Break(next) = surge::begin_blue_green(turn) => next,
         UpdateStep::Fail(why) => {

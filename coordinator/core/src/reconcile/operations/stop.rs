@@ -46,6 +46,7 @@ pub fn refusal(state: &State, name: &Name, kind: &OperationKind) -> Option<Reaso
         OperationKind::Stop | OperationKind::Start if !state.pins_images() => {
             Some(reason::stop_needs_upgrade())
         }
+        OperationKind::Start if super::disk_stop::resumable(state, name).next().is_some() => None,
         OperationKind::Stop | OperationKind::Start => {
             let root = state.root(name);
             let owner = state.services.get(root)?;

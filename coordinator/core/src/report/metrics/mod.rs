@@ -1,6 +1,7 @@
 //! The platform's Prometheus series, computed from the replicated state so that they survive a change of leader.
 
 mod backups;
+mod disks;
 mod drills;
 mod platform;
 mod services;
@@ -39,6 +40,7 @@ pub fn platform(state: &State, outside: &Outside) -> Vec<Sample> {
     drills::add(&mut samples, state, outside.now);
     site::add(&mut samples, state, outside.now);
     platform::add(&mut samples, state);
+    disks::add(&mut samples, state);
     for certificate in certificates::all(state, outside) {
         let mut of = samples.with(&[("type", &certificate.what), ("name", &certificate.name)]);
         of.time(

@@ -124,6 +124,7 @@ impl Definition {
                 memory: own.memory.or(app.resources.memory),
                 cpus: own.cpus.or(app.resources.cpus),
                 pids: own.pids.or(app.resources.pids),
+                disk: own.disk.or(app.resources.disk),
             },
             update: app.update.clone(),
             replace_after: None,
