@@ -2,6 +2,7 @@
 
 pub mod activity;
 pub(crate) mod dns;
+pub mod footprint;
 pub mod freezer;
 pub mod hints;
 pub mod host_mounts;

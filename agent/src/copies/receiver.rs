@@ -221,6 +221,7 @@ impl Session {
         let store = self.turn(turn)?;
         let growth = total.saturating_sub(*self.baseline.get_or_insert_with(|| total.saturating_sub(bytes)));
         let reserve = if stamp.seal.is_some() { Reserve::Minimal } else { store.reserve(growth)? };
+        let reserve = reserve.for_write(bytes);
         if files > 0 {
             store.prepare(bytes, files, reserve)?;
         }

@@ -88,7 +88,7 @@ pub struct Gates {
     pub options: BTreeMap<MemberId, Refusal>,
     /// Members with a volume that another member is waiting for.
     pub volumes_awaited: BTreeSet<MemberId>,
-    /// The disk is nearly full.
+    /// Only the reserve of the disk is free.
     pub disk_full: bool,
 }
 
@@ -193,6 +193,7 @@ struct Round<'a> {
     memory: Memory,
     ran_before: bool,
     first_start_done: bool,
+    is_stopped_for_disk: bool,
     gates: &'a Gates,
     now: Timestamp,
 }
@@ -228,6 +229,7 @@ impl<'a> Round<'a> {
             memory,
             ran_before: facts.ledger.started.contains(&member.member),
             first_start_done: member.has_data || facts.ledger.first_done.contains(&member.member),
+            is_stopped_for_disk: facts.ledger.disk_stops.contains_key(&member.member),
             gates: facts.gates,
             now,
         }
@@ -266,6 +268,9 @@ impl<'a> Round<'a> {
     }
 
     fn when_absent(&self) -> StepKind {
+        if self.is_stopped_for_disk {
+            return StepKind::Wait { why: Refusal::DiskFull };
+        }
         if let Some(release) = self.release() {
             return release;
         }
@@ -300,6 +305,9 @@ impl<'a> Round<'a> {
     }
 
     fn when_stopped(&self, container: &ContainerStatus) -> StepKind {
+        if self.is_stopped_for_disk {
+            return StepKind::Wait { why: Refusal::DiskFull };
+        }
         if let Some(release) = self.release() {
             return release;
         }
@@ -392,8 +400,10 @@ impl<'a> Round<'a> {
         if let Some(problem) = self.gates.network.get(&self.plan.member) {
             return Some(Refusal::NetworkNotReady { problem: problem.clone() });
         }
-        // A full disk blocks only new members; those that ran before may restart.
-        (self.gates.disk_full && !self.ran_before).then_some(Refusal::DiskFull)
+        // A full disk blocks only new members; those that ran before may restart. A job may be there to delete files.
+        let options = &self.plan.rendered.options;
+        let may_clean_up = options.run_once || options.idle;
+        (self.gates.disk_full && !self.ran_before && !may_clean_up).then_some(Refusal::DiskFull)
     }
 }
 

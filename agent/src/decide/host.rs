@@ -57,13 +57,17 @@ impl Host {
     /// Processes a complete container listing. Returns true if the state must be saved.
     pub fn observe(&mut self, now: Timestamp, seen: &[ContainerStatus]) -> bool {
         let Some(plan) = self.ledger.plan.take() else { return false };
-        let mut changed = false;
+        let mut changed = self.resume_members(&plan, now);
         for member in plan.members.iter().filter(|member| !self.busy.contains(&member.member)) {
             let container = seen.iter().find(|c| c.member == member.member);
             let running = container.is_some_and(ContainerStatus::running);
             let ran_before = self.ledger.started.contains(&member.member);
             let memory = self.memory.entry(member.member).or_default();
             memory.observe(now, running, ran_before);
+            if !running && self.ledger.disk_stops.contains_key(&member.member) {
+                memory.stopped_by_plan();
+                memory.unexamined = false;
+            }
             memory.had_container |= container.is_some();
             if let Some(container) = container {
                 memory.setup.clone_from(&container.setup);
@@ -109,6 +113,15 @@ impl Host {
             changed |= is_unknown && self.note_volumes(container.member);
         }
         changed
+    }
+
+    /// Ends the stops for disk space that no longer apply. Returns true if the state must be saved.
+    fn resume_members(&mut self, plan: &HostPlan, now: Timestamp) -> bool {
+        let planned = |id: &MemberId| plan.members.iter().find(|it| it.member == *id);
+        let ledger = &mut self.ledger;
+        let resumed =
+            ledger.disk_stops.extract_if(.., |id, stop| !planned(id).is_some_and(|it| stop.lasts(it, now)));
+        resumed.count() + ledger.outgrowing.extract_if(.., |id, _| planned(id).is_none()).count() > 0
     }
 
     /// Records a successful probe, which can complete the first start. Returns true if the state must be saved.
@@ -310,7 +323,9 @@ mod tests {
     use crate::decide::report::status;
     use crate::decide::restart::FIRST_DELAY;
     use crate::fixtures::{PLATFORM, data_volume, host, member, name, plan, release};
-    use muster_model::plan::{Ask, Probe};
+    use crate::state::disk_stops::StopRecord;
+    use muster_model::observed::{DiskStop, DiskStopCause};
+    use muster_model::plan::{Ask, Class, Probe};
 
     const M: MemberId = MemberId(1);
 
@@ -359,6 +374,35 @@ mod tests {
         assert_eq!(state.memory[&steps[0].member].releases, 1);
         let steps = state.steps(Timestamp(22), &[], &gates());
         assert_eq!(steps[0].kind, StepKind::Create { first: false });
+    }
+
+    #[test]
+    fn a_stop_for_disk_space_lasts_until_the_plan_or_a_timer_ends_it() {
+        let next = |cause, seconds: u64, change: fn(&mut MemberPlan)| {
+            let (mut state, seen) = started(|m| m.disk_limit = Some(100));
+            let seen = [ContainerStatus { state: ContainerPhase::Stopped { code: 137 }, ..seen }];
+            let mut mine = state.member(M).unwrap().clone();
+            let stop = DiskStop { member: M, cause, at: Timestamp(20), bytes: 1, rate: 1 };
+            state.ledger.disk_stops.insert(M, StopRecord::new(stop, &mine));
+            state.observe(Timestamp(20), &seen);
+            assert_eq!((state.memory[&M].crashes, state.memory[&M].unexamined), (0, false));
+            // As after a reboot.
+            let ledger = serde_json::from_value(serde_json::to_value(&state.ledger).unwrap()).unwrap();
+            let (mut state, now) = (Host { ledger, ..Host::default() }, Timestamp(20 + seconds * 1_000));
+            change(&mut mine);
+            state.ledger.accept(plan(2, vec![mine]), &host(), PLATFORM).unwrap();
+            state.observe(now, &seen);
+            state.steps(now, &seen, &Gates { disk_full: true, ..gates() }).remove(0).kind
+        };
+        let (space, stays) = (DiskStopCause::Space, StepKind::Wait { why: Refusal::DiskFull });
+        assert_eq!(next(space, 9_000, |_| ()), stays);
+        assert_eq!(next(space, 1, |m| m.restarts += 1), StepKind::Remove);
+        assert_eq!(next(space, 1, |m| m.rendered.command.clear()), StepKind::Remove);
+        assert_eq!(next(space, 1, |m| m.disk_limit = None), stays);
+        assert_eq!(next(DiskStopCause::Limit, 1, |m| m.disk_limit = Some(50)), stays);
+        assert_eq!(next(DiskStopCause::Limit, 1, |m| m.disk_limit = Some(200)), StepKind::Start);
+        assert_eq!(next(space, 59, |m| m.class = Some(Class::Background)), stays);
+        assert_eq!(next(space, 60, |m| m.class = Some(Class::Background)), StepKind::Start);
     }
 
     #[test]

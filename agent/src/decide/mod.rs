@@ -14,4 +14,5 @@ pub mod release;
 pub mod report;
 pub mod restart;
 pub(crate) mod silence;
+pub mod space;
 pub mod watchdog;

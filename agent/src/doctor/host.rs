@@ -203,7 +203,7 @@ pub fn disk(dir: &Path) -> Finding {
         }
         Err(error) => return Finding::fail("disk", error, "check the mount"),
     };
-    let (space, gib, inodes) = (fill.free_percent(), fill.free >> 30, 100 - fill.inodes_percent);
+    let (space, gib, inodes) = (fill.free_percent(), fill.free >> 30, 100 - fill.inodes_percent());
     let text = format!(
         "{space} % ({gib} GiB) of the space and {inodes} % of the inodes free at {}",
         existing.display()

@@ -12,11 +12,12 @@ use muster_runtime::spool::room;
 use tokio::sync::watch;
 
 use super::fetch::{FetchError, ImageClient};
+use super::free_space::{WATCH_PERIOD, until_used_up};
 use crate::container::runtime::docker::DockerEngine;
 use crate::container::runtime::docker_content::BuildOrder;
 use crate::container::runtime::images::ImageEngine as _;
 
-/// Between two progress reports, and between two checks of the disk.
+/// Between two progress reports.
 const PERIOD: Duration = Duration::from_secs(2);
 /// Lines of a failed build's output that are passed on.
 const LAST_LINES: usize = 3;
@@ -90,14 +91,18 @@ impl Build<'_> {
         has_room(u64::from(needs.disk_mib) * if store.keeps_layers { 3 } else { 2 } / 2)?;
         let mut arguments = options.arguments.clone();
         for (argument, sources) in &needs.bases {
-            arguments.insert(argument.clone(), self.base(sources, options.no_cache).await?);
+            let base = tokio::select! {
+                base = Box::pin(self.base(sources, options.no_cache)) => base?,
+                why = until_used_up(&store.directory) => return Err(why),
+            };
+            arguments.insert(argument.clone(), base);
         }
         let order = BuildOrder { tag, arguments, no_cache: options.no_cache, pull, memory_mib };
         let oom_kills = || counter("/proc/vmstat", "oom_kill");
         let kills_before = oom_kills();
         let disk_fills = async {
             while has_room(0).is_ok() {
-                tokio::time::sleep(PERIOD).await;
+                tokio::time::sleep(WATCH_PERIOD).await;
             }
         };
         let note = |text: &str| {

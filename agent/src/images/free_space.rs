@@ -1,11 +1,16 @@
-//! Checks that the host has enough free space for an archive and the image in it.
+//! Checks that the host has enough free space for an archive and the image in it, and cancels work that fills the disk.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use muster_runtime::spool::room as on_disk;
 
 use crate::container::runtime::images::ImageStore;
+use crate::storage::disk::{Disk, Fill, inode_reserve, reserve};
+
+/// Between two checks of the disk while Docker adds an image.
+pub const WATCH_PERIOD: Duration = Duration::from_millis(250);
 
 /// The containerd store keeps the archive's layers and the unpacked files, which are larger if the layers are compressed.
 const fn stored_size(store: &ImageStore, archive: u64) -> u64 {
@@ -26,6 +31,21 @@ pub fn room(spool: &Path, store: &ImageStore, left: u64, size: u64) -> Result<()
     on_disk(spool, left)?;
     // If the directory is not visible to the agent, Docker itself reports a full disk.
     if engine.exists() { on_disk(engine, size) } else { Ok(()) }
+}
+
+/// Whether an image must not take more. It may use half of the reserve, because it can be the fix for the app that has
+/// filled the disk.
+fn is_used_up(fill: Fill) -> bool {
+    fill.free < reserve(fill.bytes) / 2 || fill.free_inodes < inode_reserve(fill.inodes) / 2
+}
+
+/// Returns the reason once a pull or load must be cancelled. Docker then removes what it has received.
+pub async fn until_used_up(store: &Path) -> String {
+    let disk = Disk::new(store);
+    while !disk.fill().is_ok_and(is_used_up) {
+        tokio::time::sleep(WATCH_PERIOD).await;
+    }
+    format!("stopped, because the disk of {} is full; free some space", store.display())
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use muster_runtime::backoff::Backoff;
 use muster_runtime::tasks::TaskGroup;
 use tokio::time::Instant;
 
+use super::free_space::until_used_up;
 use crate::container::image_contents::Contents;
 use crate::container::runtime::images::ImageEngine as _;
 use crate::shared::{Shared, pause};
@@ -69,9 +70,9 @@ async fn supply(shared: &Shared, contents: &Contents) {
             Some((result, tag)) = pulls.next() => {
                 pulling.remove(&tag);
                 if let Err(problem) = result {
-                    tracing::warn!(tag, code = ?problem.code, detail = problem.detail, "image pull failed");
+                    tracing::warn!(tag, problem, "image pull failed");
                     shared.images.pull_failed(&tag);
-                    report(shared, &tag, problem.to_string());
+                    report(shared, &tag, problem);
                     let mut backoff = retries.get(&tag).map_or(RETRY, |retry| retry.backoff);
                     let at = Instant::now() + backoff.next_delay();
                     retries.insert(tag, Retry { at, backoff, plan });
@@ -130,18 +131,16 @@ fn report(shared: &Shared, tag: &str, text: String) {
 }
 
 /// Tries each source in turn. The last problem is the registry's own, which matters most.
-async fn pull(
-    shared: &Shared,
-    contents: &Contents,
-    image: &PlannedImage,
-    tag: &str,
-) -> Result<(), ImageProblem> {
+async fn pull(shared: &Shared, contents: &Contents, image: &PlannedImage, tag: &str) -> Result<(), String> {
+    let store = contents.docker.store().await.map_err(|error| error.to_string())?;
     let span = shared.trace_pull(tag);
     let mut result = Ok(());
     for source in &image.sources {
         let digest = image.content.id().unwrap_or_default();
         result = tokio::select! {
-            result = pull_from(shared, contents, source, digest, tag) => result,
+            biased;
+            why = until_used_up(&store.directory) => Err(why),
+            result = pull_from(shared, contents, source, digest, tag) => result.map_err(|it| it.to_string()),
             () = superseded(shared, tag) => break,
         };
         if result.is_ok() {

@@ -23,7 +23,7 @@ use crate::faults::injector;
 use crate::images::{self, ImageManager};
 use crate::network::{Network, balancer, dns, floating, ipv6, leases, links, reset};
 use crate::probes::{disk, prober, watchdog};
-use crate::reconcile::upkeep::{keep_disk, keep_network};
+use crate::reconcile::upkeep::keep_network;
 use crate::reconcile::worker;
 use crate::shared::{Ours, Shared};
 use crate::state::identity_dir::{IdentityDir, mesh_key, mesh_key_path};
@@ -89,7 +89,11 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("worker", OnError::Shutdown, worker::run(same(), group.clone()));
     group.spawn("engine", OnError::Shutdown, worker::watch_engine(same(), group.clone()));
     group.spawn("network", OnError::Shutdown, keep_network(same(), Box::new(network), group.clone()));
-    group.spawn("disk", OnError::Shutdown, keep_disk(same(), Disk::new(state), group.clone()));
+    group.spawn(
+        "disk",
+        OnError::Shutdown,
+        crate::reconcile::disk::run(same(), Arc::clone(&docker), group.clone()),
+    );
     group.spawn("prober", OnError::Shutdown, prober::run(same(), group.clone()));
     group.spawn("write-check", OnError::Shutdown, disk::run(same(), group.clone()));
     group.spawn("watchdog", OnError::Shutdown, watchdog::run(same(), group.clone()));

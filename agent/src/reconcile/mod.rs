@@ -1,6 +1,7 @@
 //! Brings containers, networks and the disk to the state that the host plan describes.
 
 mod crashes;
+pub mod disk;
 mod provision;
 pub mod quarantine;
 mod step_error;

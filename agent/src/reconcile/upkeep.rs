@@ -1,4 +1,4 @@
-//! Reconciles the host's network and disk in a task of its own, so that it and the worker never block each other.
+//! Reconciles the host's network in a task of its own, so that it and the worker never block each other.
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -14,7 +14,6 @@ use crate::decide::egress;
 use crate::decide::network_problem::{Problem, Stops};
 use crate::network::{Network, reset};
 use crate::shared::{Shared, pause};
-use crate::storage::disk::Disk;
 
 /// Interval of the passes while something changes or is wrong: flushed rules are back well within 10 s.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -215,35 +214,6 @@ fn refused(plan: &HostNetwork, problems: &[Problem]) -> Vec<Ipv4Addr> {
 
 fn is_filtered(problems: &[Problem]) -> bool {
     !problems.iter().any(|problem| problem.stops == Stops::Everything)
-}
-
-/// Monitors disk usage until the group is cancelled.
-///
-/// # Errors
-/// Never.
-pub async fn keep_disk(shared: Arc<Shared>, disk: Disk, group: TaskGroup) -> Result<(), Infallible> {
-    let token = group.token();
-    while !token.is_cancelled() {
-        match tokio::task::block_in_place(|| disk.maintain()) {
-            Ok(fill) => {
-                let (condition, encryption) = (disk.condition(fill), disk.encryption());
-                let mut state = shared.state();
-                state.facts.encryption = encryption;
-                let changed = state.gates.disk_full != fill.full();
-                state.gates.disk_full = fill.full();
-                state.facts.disk_bytes = fill.bytes;
-                state.facts.disk_free_percent = fill.free_percent();
-                drop(state);
-                shared.say("disk", condition.into_iter().collect());
-                if changed {
-                    shared.wake.notify_one();
-                }
-            }
-            Err(error) => tracing::warn!(error, "cannot check disk usage"),
-        }
-        token.run_until_cancelled(tokio::time::sleep(PERIOD)).await;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

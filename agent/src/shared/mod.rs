@@ -20,7 +20,9 @@ use std::time::Duration;
 use muster_model::ids::{BootId, Generation, HostId, MemberId};
 use muster_model::link::Links;
 use muster_model::network::HostNetwork;
-use muster_model::observed::{Condition, EngineStatus, FOUND_MEMBERS, HostFacts, ProbeResult, Report};
+use muster_model::observed::{
+    Condition, DiskReport, EngineStatus, FOUND_MEMBERS, HostFacts, ProbeResult, Report,
+};
 use muster_model::plan::{CopyReports, HostPlan, Lease, MemberPlan};
 use muster_model::time::{Millis, Timestamp};
 use muster_runtime::clock::SharedClock;
@@ -126,6 +128,8 @@ pub struct State {
     pub awaited: BTreeSet<HostId>,
     /// The result of the test writes.
     pub disk: DiskHealth,
+    /// The last measurement of the disk space.
+    pub disk_space: Option<DiskReport>,
     /// This host's part in the copies of volumes.
     pub copies: CopyReports,
     /// When the latest freeze for a standby copy ended, or will end at the latest, by container.
@@ -214,6 +218,16 @@ impl State {
         self.acted.iter().filter(late).map(|(member, _)| *member)
     }
 
+    /// The stops are added here, so that they always agree with the members' states in the same report.
+    fn disk_report(&self) -> Option<DiskReport> {
+        let ledger = &self.host.ledger;
+        Some(DiskReport {
+            stopped: ledger.disk_stops.values().map(|record| record.stop.clone()).collect(),
+            outgrowing: ledger.outgrowing.keys().copied().collect(),
+            ..self.disk_space.clone()?
+        })
+    }
+
     fn copy_reports(&self, plan: &HostPlan, clock: Timestamp) -> CopyReports {
         let mut reports = CopyReports { clock, ..self.copies.clone() };
         for (member, received) in &mut reports.received {
@@ -276,6 +290,7 @@ impl Shared {
             packet_loss: BTreeMap::new(),
             awaited: BTreeSet::new(),
             disk: DiskHealth::default(),
+            disk_space: None,
             copies: CopyReports::default(),
             frozen_until: BTreeMap::new(),
             leases: BTreeMap::new(),
@@ -598,7 +613,7 @@ impl Shared {
             images: self.images.held(),
             links: state.links.clone(),
             copies: ours.map(|plan| state.copy_reports(plan, self.clock.now())).unwrap_or_default(),
-            disk: None,
+            disk: state.disk_report().filter(|_| state.host.ledger.former(&self.platform).is_none()),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! What the agent stores on disk: its identity, the host plan, secrets, and the record of what it has done.
 
 pub mod bundle;
+pub mod disk_stops;
 pub mod faults;
 pub mod identity_dir;
 pub(crate) mod mesh_key;

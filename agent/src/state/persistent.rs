@@ -11,6 +11,7 @@ use muster_model::plan::{HostPlan, MemberPlan, hash_of};
 use muster_model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::state::disk_stops::{Outgrowing, StopRecord};
 use crate::state::faults::ActiveFault;
 use crate::state::runs::RunRecord;
 use crate::storage::known_volumes::KnownVolumes;
@@ -51,6 +52,12 @@ pub struct PersistentState {
     /// Drill faults that must be reverted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<ActiveFault>,
+    /// The members that are stopped for disk space.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub disk_stops: BTreeMap<MemberId, StopRecord>,
+    /// The engines that must not grow.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub outgrowing: BTreeMap<MemberId, Outgrowing>,
 }
 
 /// The record of a task. It is saved before the task runs.

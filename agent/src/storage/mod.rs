@@ -7,6 +7,7 @@ pub mod encryption;
 pub mod files;
 pub mod known_volumes;
 mod unpack;
+pub mod usage;
 pub mod volume_check;
 pub mod volumes;
 pub mod write_check;

@@ -55,7 +55,7 @@ impl LogRange {
     }
 }
 
-type Connection = Pin<Box<Fuse<http1::Connection<TokioIo<UnixStream>, Empty<Bytes>>>>>;
+pub(super) type Connection = Pin<Box<Fuse<http1::Connection<TokioIo<UnixStream>, Empty<Bytes>>>>>;
 
 pub(super) fn entries(
     socket: &str,
@@ -85,7 +85,7 @@ fn broken(error: impl ToString) -> EngineError {
 }
 
 /// Awaits `work`, which makes progress only while the connection is polled.
-async fn driving<T>(connection: &mut Connection, work: impl Future<Output = T>) -> T {
+pub(super) async fn driving<T>(connection: &mut Connection, work: impl Future<Output = T>) -> T {
     tokio::pin!(work);
     tokio::select! {
         biased;
@@ -94,7 +94,7 @@ async fn driving<T>(connection: &mut Connection, work: impl Future<Output = T>) 
     }
 }
 
-async fn open(socket: String, path: String) -> Result<(Connection, Incoming), EngineError> {
+pub(super) async fn open(socket: String, path: String) -> Result<(Connection, Incoming), EngineError> {
     let stream = TokioIo::new(UnixStream::connect(socket).await.map_err(broken)?);
     let handshake = http1::Builder::new().max_buf_size(BUFFER).handshake(stream).await;
     let (mut sender, connection) = handshake.map_err(broken)?;

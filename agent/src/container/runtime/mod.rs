@@ -16,6 +16,7 @@ mod docker_packages;
 mod docker_program;
 mod docker_resolvers;
 mod docker_trial;
+mod docker_usage;
 #[cfg(any(test, feature = "fake-engine"))]
 pub mod fake;
 pub mod images;

@@ -6,9 +6,11 @@ use std::path::Path;
 use muster_model::plan::{COPY_RESERVE_PERCENT, CopyProblem};
 use rustix::fs::{StatVfs, statvfs};
 
-/// The agent reports a disk with less free space as full.
-const UPDATE_RESERVE_PERCENT: u64 = 5;
-/// How much a copy may grow on such a disk.
+use crate::storage::disk::{inode_reserve, reserve};
+
+/// The largest write that may use the disk's reserve.
+const SMALL_BYTES: u64 = 32 << 20;
+/// How much a copy may grow on a full disk.
 const GROWTH_PERCENT: u64 = 1;
 /// What always stays free, unless it is more than 2 % of the disk.
 const MINIMAL_BYTES: u64 = 64 << 20;
@@ -26,13 +28,19 @@ pub enum Reserve {
         /// The bytes by which the volumes have grown since the disk was last not full.
         growth: u64,
     },
-    /// For temporary files, and for a last pass.
+    /// For temporary files, and for a last pass, if they are small.
     Minimal,
 }
 
 impl Reserve {
     /// The reserve of an update that may not use a full disk.
     pub const NOT_FULL: Self = Self::Update { growth: u64::MAX };
+
+    /// The reserve for a write of this size in total.
+    #[must_use]
+    pub fn for_write(self, bytes: u64) -> Self {
+        if bytes > SMALL_BYTES && self != Self::Full { Self::NOT_FULL } else { self }
+    }
 
     /// Checks that this many bytes and files fit on the disk of `path`.
     ///
@@ -46,17 +54,19 @@ impl Reserve {
     fn available(self, disk: &StatVfs, files: u64) -> u64 {
         let bytes =
             (disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail).saturating_mul(disk.f_frsize);
-        let kept = |all: u64, minimal: u64| match self {
-            Self::Full => all / 100 * COPY_RESERVE_PERCENT,
-            Self::Update { growth } if growth > bytes / 100 * GROWTH_PERCENT => {
-                all / 100 * UPDATE_RESERVE_PERCENT
-            }
+        // Copies end well above the reserve, so that they yield before any member is stopped.
+        let kept = |all: u64, reserve: u64, minimal: u64| match self {
+            Self::Full => (all / 100 * COPY_RESERVE_PERCENT).max(reserve + reserve / 2),
+            Self::Update { growth } if growth > bytes / 100 * GROWTH_PERCENT => reserve + reserve / 2,
             Self::Update { .. } | Self::Minimal => minimal.min(all / 50),
         };
-        if disk.f_files > 0 && files > disk.f_ffree.saturating_sub(kept(disk.f_files, MINIMAL_FILES)) {
+        if disk.f_files > 0
+            && files
+                > disk.f_ffree.saturating_sub(kept(disk.f_files, inode_reserve(disk.f_files), MINIMAL_FILES))
+        {
             return 0;
         }
-        disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(kept(bytes, MINIMAL_BYTES))
+        disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(kept(bytes, reserve(bytes), MINIMAL_BYTES))
     }
 }
 
@@ -77,8 +87,10 @@ mod tests {
     fn a_complete_copy_is_updated_on_a_full_disk_but_hardly_grows_there() {
         assert!(fits(Reserve::Full, 89, 1) && !fits(Reserve::Full, 91, 1));
         let grown = |mib: u64| Reserve::Update { growth: mib << 20 };
-        assert!(fits(grown(3_000), 91, 3_000) && !fits(grown(5_000), 91, 5_000));
+        assert!(fits(grown(1_500), 91, 1_500) && !fits(grown(1_600), 91, 1_600));
         assert!(fits(grown(1_000), 99, 10) && !fits(grown(1_100), 96, 10));
         assert!(fits(Reserve::Minimal, 99, 900) && !fits(Reserve::Minimal, 99, 1_000));
+        let write = |mib: u64| fits(Reserve::Minimal.for_write(mib << 20), 95, mib);
+        assert!(write(32) && !write(33));
     }
 }

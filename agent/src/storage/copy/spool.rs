@@ -50,7 +50,7 @@ impl Write for Spool {
         if end > self.checked {
             self.checked = end + CHECK_EVERY;
             let needed = self.checked - if self.content.is_rolled() { self.length } else { 0 };
-            Reserve::Minimal.check(&self.directory, needed, 1).map_err(|problem| {
+            Reserve::Minimal.for_write(end).check(&self.directory, needed, 1).map_err(|problem| {
                 io::Error::other(format!("cannot save the changed files on the member's host: {problem}"))
             })?;
         }
