@@ -68,7 +68,8 @@ class Servers(Lab):
 
     def serve(self, drives: list[Path] | list[str], console: int = 0) -> list[Server]:
         """Starts one server for each directory or Docker volume. A single server can have a console on this port."""
-        addresses = [f"{self.host}:{self.first_port + index}" for index in range(len(drives))]
+        # The console connects to 127.0.0.1.
+        addresses = [f"{'127.0.0.1' if console else self.host}:{self.first_port + index}" for index in range(len(drives))]
         layout = [f"http://{address}/data{index}" for index, address in enumerate(addresses)] if len(drives) > 1 else ["/data0"]
         settings = {"ROOT_USER": ROOT, "ROOT_PASSWORD": SECRET, "BROWSER": "on" if console else "off", "UPDATE": "off", "CI_CD": "on"}
         options = ["--entrypoint=minio", *(f"--env=MINIO_{name}={value}" for name, value in settings.items())]

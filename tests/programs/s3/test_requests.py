@@ -408,7 +408,7 @@ class Requests(Servers):
         port = free_port()
         s3 = self.service(1, console=port)[0].s3
         link = base64.urlsafe_b64encode(f"{s3.meta.endpoint_url}/{BUCKET}/internal".encode()).decode().rstrip("=")
-        wait("the console", lambda: subprocess.run(["curl", "-sf", "--noproxy", "*", "-o", os.devnull, f"{self.host}:{port}"], check=False).returncode == 0, 60)
+        wait("the console", get(f"http://{self.host}:{port}/").send, 60)
         self.check_addresses(s3, f"http://{self.host}:{port}/api/v1/download-shared-object/{link}")
 
     def test_a_denial_by_tag_covers_archives_and_attributes(self) -> None:

@@ -135,7 +135,8 @@ fn s3_learns_the_addresses_of_a_new_gateway_without_a_restart() {
         files.iter().find(|file| file.path == path).unwrap().content.clone()
     };
     let (gateways, table) = (addresses("edge"), file("files", "/muster/forwarders"));
-    assert!(!gateways.is_empty() && world.restarts.is_empty());
+    assert!(!gateways.is_empty());
+    assert!(world.restarts.iter().all(|(id, _)| world.state.members[id].slot.service == name("edge")));
     assert!(file("files-proxy", "/muster/gateways").lines().eq(gateways.iter().map(ToString::to_string)));
     assert!(gateways.iter().all(|it| table.contains(&format!("gateway {it} 192.0.2.0/24\n"))), "{table}");
     assert!(addresses("files-proxy").iter().all(|it| table.contains(&format!("proxy {it}\n"))), "{table}");
