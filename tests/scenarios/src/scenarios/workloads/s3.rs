@@ -178,6 +178,9 @@ fn public(platform: &Platform) -> Result<()> {
     }
     expect(403, page, &["-X", "PUT", "--data", "x"])?;
     expect(403, page, &["-X", "DELETE"])?;
+    // The policy of `admit_by_address` sees the visitor, and neither the gateway nor a forged header.
+    expect(200, "managed/external", &[])?;
+    expect(403, "managed/internal", &["-H", "X-Forwarded-For: 172.16.0.1"])?;
     platform.apply(&spec(platform, false)?)?;
     expect(403, page, &[])?;
     fs::remove_dir_all(platform.testbed.config().dir.join("assets")).map_err(Into::into)

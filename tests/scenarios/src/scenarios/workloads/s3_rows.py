@@ -173,11 +173,23 @@ def create_buckets():
     refused("AccessDenied", s3.delete_bucket, Bucket=BUCKET)
 
 
+def admit_by_address():
+    """Leaves one object for the platform's networks, and one for visitors."""
+    internal = {"aws:SourceIp": ["10.0.0.0/8", "172.16.0.0/12"]}
+    conditions = {"internal": {"IpAddress": internal}, "external": {"IpAddress": {"aws:SourceIp": "0.0.0.0/0"}, "NotIpAddress": internal}}
+    statements = []
+    for key, condition in conditions.items():
+        s3.put_object(Bucket=BUCKET, Key=key, Body=b"a")
+        statements.append({"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{BUCKET}/{key}", "Condition": condition})
+    s3.put_bucket_policy(Bucket=BUCKET, Policy=json.dumps({"Version": "2012-10-17", "Statement": statements}))
+    assert http("GET", f"{ENDPOINT}/{BUCKET}/internal", headers={"X-Forwarded-For": "198.51.100.7"}).read() == b"a"
+
+
 results = {}
 for check in {
     "user": [find_bucket, ensure_bucket, objects, resume_upload, tags, read_settings, browser_upload, nothing_more],
     "tools": [rclone, restic, registry],
-    "owner": [manage, create_buckets],
+    "owner": [manage, create_buckets, admit_by_address],
 }[CHECKS]:
     try:
         check()
