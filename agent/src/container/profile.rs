@@ -8,6 +8,7 @@ use muster_model::image::pin::PlannedImage;
 use muster_model::plan::{HostPlan, MemberPlan, hash_of};
 
 use crate::container::dns::hosts_file_of;
+use crate::container::priority;
 use crate::container::runtime::{Bind, Deviations, LABEL_PLATFORM, NewContainer};
 use crate::container::status::{ContainerPhase, ContainerStatus, Setup, container_name};
 
@@ -35,9 +36,6 @@ const APART_BYTES: u64 = 256 << 20;
 
 /// Maximum length of a container's hostname, in bytes.
 const HOSTNAME_LEN_MAX: usize = 63;
-/// For PostgreSQL, MariaDB and S3. With an equal share, a primary on a small host fails its health checks while the agent
-/// and Docker load an image. With cgroup v2, this is 3 to 5 times the default weight.
-const ENGINE_CPU_SHARES: i64 = 8_192;
 
 /// A member's directories on the host.
 #[derive(Debug, Clone)]
@@ -95,7 +93,7 @@ pub fn container(plan: &HostPlan, member: &MemberPlan, places: &Places, first: b
         mounts: mounts(member, places),
         tmpfs,
         limits: rendered.limits.clone(),
-        cpu_shares: rendered.system_id.as_ref().map(|_| ENGINE_CPU_SHARES),
+        class: priority::class_of(member),
         capabilities: rendered.capabilities.clone(),
         addresses: member.addresses.iter().map(|a| (a.network.clone(), a.address)).collect(),
         uses_agent_dns: hosts_file_of(member).is_some(),

@@ -21,4 +21,4 @@ mount -n --bind /dev/null dev/null
 mount -n --bind -o "$access,nodev,nosuid,noexec" "$directory" data
 exec 3>&1
 [ "$access" = rw ] || exec >&2
-exec chroot . setpriv --no-new-privs --bounding-set=-all,+chown,+dac_override,+fowner,+fsetid,+setfcap rsync "$@"
+exec nice -n 10 chroot . setpriv --no-new-privs --bounding-set=-all,+chown,+dac_override,+fowner,+fsetid,+setfcap rsync "$@"

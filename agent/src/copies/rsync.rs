@@ -23,12 +23,16 @@ const MESSAGE_LEN_MAX: usize = 300;
 /// The exit codes for files that could not be read or have vanished.
 const PARTIAL: [i32; 2] = [23, 24];
 
+/// The rate of a live transfer for each core, in KiB/s. It is raised for one that would take longer than [`PACED_SECONDS`].
+const RATE_PER_CORE: u64 = 32 << 10;
+const PACED_SECONDS: u64 = 3_600;
+
 /// How the files of a transfer are treated.
 #[derive(Debug, Clone, Copy)]
 pub struct Mode {
     /// Files that the receiver has with the same checksum are not sent.
     pub compares: bool,
-    /// They can change during the transfer.
+    /// They can change during the transfer. The app runs meanwhile, so the rate is limited.
     pub is_live: bool,
 }
 
@@ -52,6 +56,13 @@ fn confined(state: &Path, directory: &Path, access: &str) -> io::Result<Command>
     Ok(command)
 }
 
+/// rsync runs with the agent's CPU weight, which exceeds that of the databases, so only its rate restrains it.
+fn rate_limit(changes: &[Change]) -> String {
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as u64;
+    let kib = changes.iter().map(|change| change.bytes).sum::<u64>() >> 10;
+    format!("--bwlimit={}", (RATE_PER_CORE * cores).max(kib / PACED_SECONDS))
+}
+
 /// Sends these changes below `source`, and counts their bytes in `done`.
 pub async fn send(
     state: &Path,
@@ -64,6 +75,7 @@ pub async fn send(
     let mut child = confined(state, source, "ro")?
         .args(["-lHogDtpAX", if mode.compares { "--checksum" } else { "--ignore-times" }])
         .args(changes.iter().any(|change| change.is_sparse).then_some("--sparse"))
+        .args(mode.is_live.then(|| rate_limit(changes)))
         .args([
             "--info=progress2",
             "--numeric-ids",

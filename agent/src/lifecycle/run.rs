@@ -24,7 +24,7 @@ use crate::images::{self, ImageManager};
 use crate::network::{Network, balancer, dns, floating, ipv6, leases, links, reset};
 use crate::probes::{disk, prober, watchdog};
 use crate::reconcile::upkeep::keep_network;
-use crate::reconcile::worker;
+use crate::reconcile::{priorities, worker};
 use crate::shared::{Ours, Shared};
 use crate::state::identity_dir::{IdentityDir, mesh_key, mesh_key_path};
 use crate::storage::disk::Disk;
@@ -106,6 +106,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("published", OnError::Shutdown, crate::network::published::run(same(), group.clone()));
     group.spawn("copies", OnError::Shutdown, crate::copies::run(same(), group.clone()));
     group.spawn("session", OnError::Shutdown, session::run(same(), Arc::clone(&link), group.clone()));
+    group.spawn("priorities", OnError::Log, priorities::run(same(), Arc::clone(&docker), group.clone()));
     group.spawn("trial", OnError::Log, crate::doctor::trial::repeat(same(), docker, group.clone()));
     group.spawn(
         "packages",

@@ -2,6 +2,7 @@
 
 mod crashes;
 pub mod disk;
+pub mod priorities;
 mod provision;
 pub mod quarantine;
 mod step_error;

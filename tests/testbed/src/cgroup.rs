@@ -17,7 +17,7 @@ const TREE: &str = "/sys/fs/cgroup";
 const SYSTEM: &str = "sys";
 /// The CPU weight of all hosts together, as a multiple of the default. It keeps a build from delaying their heartbeats.
 const TESTBED_WEIGHT: u32 = 16;
-/// The same for [`SYSTEM`]. Under systemd, the agent, the coordinator, the mesh, dockerd and containerd each have the default weight.
+/// The same for [`SYSTEM`]. Under systemd, dockerd, containerd and each client have the default weight.
 const SYSTEM_WEIGHT: u32 = 5;
 
 /// The cgroup trees of the machine.
@@ -205,6 +205,26 @@ impl Cgroups {
         let tree = self.joined.iter().find(|tree| self.unified || tree.controls("freezer"))?;
         Some(tree.path.join(top).join(host))
     }
+}
+
+/// Applies `CPUWeight=` inside a host. With cgroup v1, the unit gets a sibling of [`SYSTEM`] in the CPU tree only. With v2 it
+/// must stay where the I/O limit applies, so all of [`SYSTEM`] gets at least its weight.
+pub fn weigh_unit(unit: &str, process: u32, weight: u32) -> Result<()> {
+    let (cgroups, own) = (Cgroups::detect()?, fs::read_to_string("/proc/self/cgroup")?);
+    let tree = cgroups.joined.iter().find(|tree| cgroups.unified || tree.controls("cpu"));
+    let path = own.lines().find_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+        (cgroups.unified || controllers.split(',').any(|name| name == "cpu")).then_some(path)
+    });
+    let system = tree.zip(path).map(|(tree, path)| tree.path.join(path)).context("no CPU controller")?;
+    if cgroups.unified {
+        let present: u32 = fs::read_to_string(system.join("cpu.weight"))?.trim().parse()?;
+        return write(&system.join("cpu.weight"), &present.max(weight).to_string());
+    }
+    let dir = system.with_file_name(format!("{unit}.service"));
+    fs::create_dir_all(&dir)?;
+    write(&dir.join("cpu.shares"), &(weight * 1_024 / 100).to_string())?;
+    write(&dir.join("cgroup.procs"), &process.to_string())
 }
 
 fn inherit_cpuset(dir: &Path) -> Result<()> {

@@ -294,6 +294,10 @@ impl Service {
         let spawned = command.spawn();
         umask(before);
         let child = spawned.with_context(|| format!("starting {program}"))?;
+        if let Some(weight) = self.unit.cpu_weight {
+            // The process may have exited, which the supervisor notices.
+            let _ = crate::cgroup::weigh_unit(&self.unit.name, child.id(), weight);
+        }
         i32::try_from(child.id()).ok().and_then(Pid::from_raw).context("a process id out of range")
     }
 

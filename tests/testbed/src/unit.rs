@@ -13,7 +13,7 @@ const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// Directives that the supervisor ignores, because they only confine, describe or install a service and do not affect a
 /// correct program. Any other unknown directive is an error.
-const IGNORED_DIRECTIVES: [&str; 44] = [
+const IGNORED_DIRECTIVES: [&str; 45] = [
     "Unit.Before",
     "Unit.Description",
     "Unit.Documentation",
@@ -30,6 +30,7 @@ const IGNORED_DIRECTIVES: [&str; 44] = [
     "Service.LimitNOFILE",
     "Service.LockPersonality",
     "Service.MemoryDenyWriteExecute",
+    "Service.MemoryMin",
     "Service.OOMScoreAdjust",
     "Service.PrivateDevices",
     "Service.PrivateTmp",
@@ -94,6 +95,7 @@ pub struct Unit {
     /// `None` waits indefinitely.
     pub stop_timeout: Option<Duration>,
     pub privileges: Privileges,
+    pub cpu_weight: Option<u32>,
 }
 
 /// `ConditionPathExists=`. A leading `!` makes `wanted` false.
@@ -181,6 +183,7 @@ impl Unit {
             kill_main_only: false,
             stop_timeout: Some(Duration::from_secs(90)),
             privileges: Privileges::default(),
+            cpu_weight: None,
         }
     }
 
@@ -217,6 +220,7 @@ impl Unit {
             "Service.RuntimeDirectory" => self.runtime.names.extend(parse_directories(value)?),
             "Service.RuntimeDirectoryMode" => self.runtime.mode = parse_mode(value)?,
             "Service.RuntimeDirectoryPreserve" => self.runtime_preserved = parse_yes(value)?,
+            "Service.CPUWeight" => self.cpu_weight = Some(value.parse()?),
             "Service.UMask" => self.umask = parse_mode(value)?,
             "Service.KillSignal" => self.kill_signal = parse_signal(value)?,
             "Service.KillMode" => self.kill_main_only = parse_kill_mode(value)?,

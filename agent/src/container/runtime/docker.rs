@@ -53,9 +53,9 @@ use crate::container::status::{ContainerPhase, ContainerStatus, Setup};
 /// Oldest supported API version.
 const API_MIN: (usize, usize) = (1, 41);
 /// Timeout of read-only calls.
-const READ: Duration = Duration::from_secs(5);
+pub(super) const READ: Duration = Duration::from_secs(5);
 /// Timeout of calls that change state.
-const CHANGE: Duration = Duration::from_secs(30);
+pub(super) const CHANGE: Duration = Duration::from_secs(30);
 /// The longest `stop.timeout`.
 const STOP_MAX: Duration = Duration::from_secs(3_600);
 /// The longest timeout at which an exec counts as a probe and is killed when it expires. Probes repeat, so hanging ones

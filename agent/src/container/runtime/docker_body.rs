@@ -16,9 +16,9 @@ use muster_model::plan::Ulimit;
 use super::docker_resolvers::resolvers;
 use super::networks::engine_network;
 use super::{Bind, NewContainer};
-use crate::container::open_files;
 use crate::container::profile::LABEL_TASK;
 use crate::container::user::can_switch;
+use crate::container::{open_files, priority};
 
 /// The create request. `image` is the resolved reference.
 pub(super) fn body(container: &NewContainer, image: String) -> ContainerCreateBody {
@@ -65,7 +65,10 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
         // Equal to the memory limit, which disables swap.
         memory_swap: bytes(limits.memory_bytes),
         nano_cpus: Some(i64::from(limits.cpu_millis) * 1_000_000),
-        cpu_shares: container.cpu_shares,
+        cpu_shares: priority::cpu_shares(container.class),
+        memory_reservation: priority::memory_reservation(container.class, limits.memory_bytes),
+        // The agent sets a negative score after the start. Without `CAP_SYS_RESOURCE`, as in LXC, runc would fail on it.
+        oom_score_adj: Some(priority::oom_score(container.class).max(0)),
         pids_limit: Some(i64::from(limits.pids)),
         shm_size: bytes(limits.shm_bytes),
         ulimits: Some(ulimits(container)),

@@ -13,6 +13,7 @@ pub mod docker_leftovers;
 mod docker_logs;
 pub mod docker_networks;
 mod docker_packages;
+mod docker_priority;
 mod docker_program;
 mod docker_resolvers;
 mod docker_trial;
@@ -35,7 +36,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use muster_model::ids::{Name, TaskId};
 use muster_model::network::Protocol;
-use muster_model::plan::{Limits, StopSpec, Ulimit, UserIds};
+use muster_model::plan::{Class, Limits, StopSpec, Ulimit, UserIds};
 use muster_model::time::Timestamp;
 use tokio::sync::mpsc;
 
@@ -78,8 +79,8 @@ pub struct NewContainer {
     /// Sizes of the tmpfs mounts in bytes, by path.
     pub tmpfs: BTreeMap<String, u64>,
     pub limits: Limits,
-    /// Its relative CPU time on a busy host; absent for Docker's default of 1024.
-    pub cpu_shares: Option<i64>,
+    /// Its priority on a busy host.
+    pub class: Class,
     /// Capabilities to add after all have been dropped.
     pub capabilities: Vec<String>,
     /// Networks with fixed addresses. If empty, the container has no network.

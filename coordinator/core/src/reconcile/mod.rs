@@ -22,6 +22,7 @@ pub use entry::pass_over as pass_over_holder;
 pub use hosts::drain::stays;
 pub use hosts::maintenance::{refusal as maintenance_refusal, rests, waits as maintenance_waits};
 pub use hosts::publish::publish;
+pub use hosts::queue::waiting as queued_moves;
 pub use hosts::removal::{Release, release as release_host};
 pub use jobs::{launch_blocker, one_off, rehearsal, run_refusal};
 pub use members::dependencies::awaited_prerequisite;

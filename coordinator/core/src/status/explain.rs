@@ -222,6 +222,7 @@ fn member_gates(state: &State, facts: &ServiceFacts<'_>, member: &MemberFacts, n
 
 fn on_host(state: &State, id: &HostId, now: Timestamp) -> Vec<HostMember> {
     let here = state.members.on(id).filter(|(_, member)| !per_host::is_per_host(state, &member.slot.service));
+    let queued = crate::reconcile::queued_moves(state, id, now);
     here.map(|(member_id, member)| {
         let (service, slot) = (&member.slot.service, member.slot.index);
         if state.members_of(service).get(&slot).is_none_or(|(active, _)| *active != member_id) {
@@ -233,7 +234,10 @@ fn on_host(state: &State, id: &HostId, now: Timestamp) -> Vec<HostMember> {
         match crate::reconcile::stays(state, service, slot, id, now) {
             Some(why) => HostMember { text: format!("{} cannot be moved: {why}", member.slot), stays: true },
             None => {
-                HostMember { text: format!("{} can be moved to another host", member.slot), stays: false }
+                let wait = queued.iter().find(|(name, _)| name == service).map(|(_, why)| format!("; {why}"));
+                let text =
+                    format!("{} can be moved to another host{}", member.slot, wait.unwrap_or_default());
+                HostMember { text, stays: false }
             }
         }
     })

@@ -23,6 +23,7 @@ mod deploy_faults;
 mod deploys;
 mod disk_growth;
 mod disk_space;
+mod drain_queue;
 mod drill_formats;
 mod drill_steps;
 mod drills;

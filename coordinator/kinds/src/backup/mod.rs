@@ -30,7 +30,7 @@ use muster_model::spec::{
     declared_secret,
 };
 use muster_model::view::{Health, HealthWord};
-use muster_state::model::backup::{KIND, key_secret};
+use muster_state::model::backup::{KIND, Method, key_secret};
 use muster_state::model::observed::Observed;
 
 use self::settings::{Role, Settings};
@@ -54,6 +54,19 @@ pub struct Backup;
 #[must_use]
 pub fn is_backup(spec: &ServiceSpec) -> bool {
     spec.kind.as_str() == KIND
+}
+
+/// Whether a backup container must keep up on a busy host. A restore ends an outage, and WAL or binary logs that are not
+/// archived fill the database's disk.
+#[must_use]
+pub fn is_urgent(spec: &ServiceSpec) -> bool {
+    is_backup(spec) && {
+        let Settings { role, method, .. } = Settings::of(spec);
+        matches!(
+            (role, method),
+            (Role::Restore, _) | (Role::Backup, Some(Method::Postgres | Method::Mariadb))
+        )
+    }
 }
 
 /// The stored name of one of [`SECRETS`].

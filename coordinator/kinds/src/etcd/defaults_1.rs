@@ -11,3 +11,8 @@ pub fn ignores_detection(defaults: Defaults) -> bool {
 pub fn lacks_heap_limit(defaults: Defaults) -> bool {
     defaults == Defaults::V1
 }
+
+/// The memory limit is 256 MiB, and the quota 512 MiB.
+pub fn has_large_quota(defaults: Defaults) -> bool {
+    defaults == Defaults::V1
+}

@@ -9,17 +9,12 @@ use muster_state::model::procedure::Procedure;
 use muster_state::state::command::TaskDraft;
 use serde::Deserialize;
 
-use super::observe::{NOSPACE, is_full, is_synced, size_of};
-use super::render::QUOTA;
+use super::observe::{NOSPACE, is_full, is_synced, quota_of, size_of};
+use super::render::LARGE_QUOTA;
 use super::{LEADER, hand_over, reason};
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
 pub const NAME: &str = "defragment";
-/// The reclaimable space that justifies blocking a member. Patroni's keys never come near it, and it leaves enough of the
-/// quota for the file to grow as much again.
-const RECLAIMABLE_MIN: u64 = QUOTA / 4;
-/// The file size after defragmentation from which the alarm stays armed, because it would soon be raised again.
-const FULL: u64 = QUOTA / 8 * 7;
 
 /// Prefix of the stored label of the task that reads all members' status. A timestamp follows.
 const STATUS_LABEL: &str = "every member tells its size @";
@@ -62,6 +57,9 @@ struct EndpointStatus {
     on_disk: u64,
     #[serde(rename = "dbSizeInUse")]
     in_use: u64,
+    /// 0 before etcd 3.6.
+    #[serde(rename = "dbSizeQuota")]
+    quota: u64,
     errors: Vec<String>,
 }
 
@@ -83,21 +81,37 @@ impl Row<'_> {
         self.reported.leader == self.reported.header.member_id
     }
 
-    fn is_fragmented(&self) -> bool {
-        self.reported.on_disk.saturating_sub(self.reported.in_use) >= RECLAIMABLE_MIN
+    fn quota(&self) -> u64 {
+        Some(self.reported.quota).filter(|quota| *quota > 0).unwrap_or(LARGE_QUOTA)
     }
+
+    fn is_fragmented(&self) -> bool {
+        is_fragmented(self.reported.on_disk, self.reported.in_use, self.quota())
+    }
+
+    /// Whether the alarm would soon be raised again.
+    fn is_nearly_full(&self) -> bool {
+        self.reported.on_disk >= self.quota() / 8 * 7
+    }
+}
+
+/// Whether the reclaimable space justifies blocking a member. Patroni's keys never come near a quarter of the quota, and the file
+/// can still grow as much again.
+const fn is_fragmented(on_disk: u64, in_use: u64, quota: u64) -> bool {
+    on_disk.saturating_sub(in_use) >= quota / 4
 }
 
 /// Due if all members are synced, and a database file has reached its quota or has enough reclaimable space.
 pub fn due(service: &ServiceFacts<'_>) -> Option<Procedure> {
     let full = service.members.iter().any(is_full);
-    let sizes = || service.members.iter().filter_map(|m| Some((m.slot, size_of(m)?)));
-    let large = sizes()
-        .find(|(_, (on_disk, in_use))| on_disk - in_use >= RECLAIMABLE_MIN)
+    let mut sizes = service.members.iter().filter_map(|m| Some((m, size_of(m)?)));
+    let large = sizes
+        .find(|(member, (on_disk, in_use))| is_fragmented(*on_disk, *in_use, quota_of(member)))
         .filter(|_| may_retry(service));
     let why = match large {
         _ if full => format!("{} has exceeded its database quota, and writes are rejected", service.name),
-        Some((slot, (on_disk, in_use))) => {
+        Some((member, (on_disk, in_use))) => {
+            let slot = member.slot;
             let (on_disk, in_use) = (on_disk / parts::MIB, in_use / parts::MIB);
             format!("{}/{slot} uses only {in_use} MiB of its {on_disk} MiB database file", service.name)
         }
@@ -253,7 +267,7 @@ fn disarm_alarm(
     rows: &[Row<'_>],
     answers: &[(String, TaskOutcome)],
 ) -> ProcedureStep {
-    let Some(row) = rows.iter().find(|row| row.reported.on_disk >= FULL) else {
+    let Some(row) = rows.iter().find(|row| row.is_nearly_full()) else {
         let status = reason::disarming_alarm(service.name);
         return run(rows[0].member, DISARM.to_owned(), status, &["etcdctl", "alarm", "disarm"], STATUS_MS);
     };
@@ -262,7 +276,7 @@ fn disarm_alarm(
     }
     let (name, slot) = (service.name, row.member.slot);
     ProcedureStep::NeedsOperator {
-        reason: reason::quota_exhausted(name, row.reported.in_use / parts::MIB, QUOTA / parts::MIB),
+        reason: reason::quota_exhausted(name, row.reported.in_use / parts::MIB, row.quota() / parts::MIB),
         remedy: format!(
             "keep Patroni's keys under /muster (less than 1 MiB); list the keys with `muster exec {name}/{slot} -- \
              etcdctl get / --prefix --keys-only --limit=50`, and delete the others with `etcdctl del`"

@@ -10,5 +10,4 @@ initial-cluster-token: @TOKEN@
 initial-cluster-state: @STATE@
 @TIMERS@
 auto-compaction-mode: periodic
-auto-compaction-retention: 1h
-quota-backend-bytes: @QUOTA@
+@SIZES@

@@ -122,7 +122,7 @@ impl Kind for Etcd {
             numbers: Vec::new(),
             apart: Vec::new(),
             networks: vec![settings.network.clone()],
-            limits: parts::limits(spec, &render::LIMITS),
+            limits: render::limits(spec, settings),
             one_per_host: true,
             never_with: Vec::new(),
             host_ports: Vec::new(),
@@ -138,7 +138,11 @@ impl Kind for Etcd {
     }
 
     fn corrections(&self, spec: &ServiceSpec) -> &'static [Correction] {
-        if defaults_1::lacks_heap_limit(Settings::of(spec).defaults) { &[] } else { &[render::CORRECTION] }
+        if defaults_1::lacks_heap_limit(Settings::of(spec).defaults) {
+            &[]
+        } else {
+            &[render::CORRECTION, render::SIZE_CORRECTION]
+        }
     }
 
     fn watchdog(&self, _rendered: &Rendered) -> Option<Watchdog> {

@@ -4,7 +4,7 @@ use muster_model::observed::MemberStatus;
 use muster_state::model::observed::Observed;
 use serde_json::Value;
 
-use super::render::QUOTA;
+use super::render::LARGE_QUOTA;
 use super::{LEADER, LEARNER};
 use crate::kind::{MemberFacts, ServiceFacts, parts};
 
@@ -18,8 +18,10 @@ const ALARM: &str = "alarm";
 /// Fact keys: the size of the database file and of its used part, in MiB.
 const ON_DISK: &str = "on-disk";
 const IN_USE: &str = "in-use";
-/// The granularity of stored sizes, in MiB. Patroni's keys alone stay below the first step.
-const STEP: u64 = 32;
+/// Fact key: the quota in MiB, unless it is [`LARGE_QUOTA`].
+const QUOTA: &str = "quota";
+/// Sizes are stored in this many steps of the quota. Patroni's keys alone stay below the first.
+const STEPS: u64 = 16;
 
 pub fn interpret(status: &MemberStatus) -> Observed {
     let mut seen = parts::observed(status);
@@ -60,14 +62,23 @@ pub fn interpret(status: &MemberStatus) -> Observed {
 }
 
 /// Rounds the file size down and the used size up, so that reclaimable space is never overstated.
-fn sizes(status: &Value) -> Option<[(String, String); 2]> {
+fn sizes(status: &Value) -> Option<Vec<(String, String)>> {
     let mib = |field: &str| Some(status[field].as_str()?.parse::<u64>().ok()? / parts::MIB);
-    let (on_disk, in_use) = (mib("dbSize")? / STEP * STEP, (mib("dbSizeInUse")? / STEP + 1) * STEP);
+    let quota = mib("dbSizeQuota").filter(|mib| *mib >= STEPS && *mib != LARGE_QUOTA / parts::MIB);
+    let step = quota.unwrap_or(LARGE_QUOTA / parts::MIB) / STEPS;
+    let (on_disk, in_use) = (mib("dbSize")? / step * step, (mib("dbSizeInUse")? / step + 1) * step);
     let fact = |key: &str, size: u64| (key.to_owned(), size.to_string());
-    (on_disk > 0).then(|| [fact(ON_DISK, on_disk), fact(IN_USE, in_use.min(on_disk))])
+    let sizes = [fact(ON_DISK, on_disk), fact(IN_USE, in_use.min(on_disk))];
+    (on_disk > 0).then(|| sizes.into_iter().chain(quota.map(|mib| fact(QUOTA, mib))).collect())
 }
 
-/// The size of the member's database file and of its used part, in bytes. `None` below `STEP` MiB.
+/// The quota of a member that has a [`size_of`], in bytes.
+pub fn quota_of(member: &MemberFacts) -> u64 {
+    let mib = member.seen.as_ref().and_then(|seen| seen.facts.get(QUOTA)?.parse::<u64>().ok());
+    mib.map_or(LARGE_QUOTA, |mib| mib.saturating_mul(parts::MIB))
+}
+
+/// The size of the member's database file and of its used part, in bytes. `None` below one step.
 pub fn size_of(member: &MemberFacts) -> Option<(u64, u64)> {
     let seen = member.seen.as_ref()?;
     let bytes = |key: &str| Some(seen.facts.get(key)?.parse::<u64>().ok()? * parts::MIB);
@@ -84,15 +95,16 @@ pub fn is_full(member: &MemberFacts) -> bool {
     member.seen.as_ref().and_then(|seen| seen.facts.get(ALARM)).is_some_and(|alarm| alarm == NOSPACE)
 }
 
-/// The status line about the largest database file. `None` if all are below `STEP` MiB.
+/// The status line about the largest database file. `None` if all are below one step.
 pub fn largest(service: &ServiceFacts<'_>) -> Option<String> {
-    let (on_disk, in_use) = service.members.iter().filter_map(size_of).max()?;
+    let sizes = service.members.iter().filter_map(|member| Some((size_of(member)?, quota_of(member))));
+    let ((on_disk, in_use), quota) = sizes.max()?;
     let mib = |bytes: u64| bytes / parts::MIB;
     Some(format!(
         "{}: largest database file is {} MiB of a {} MiB quota, {} MiB in use",
         service.name,
         mib(on_disk),
-        mib(QUOTA),
+        mib(quota),
         mib(in_use)
     ))
 }

@@ -9,7 +9,7 @@ use muster_model::view::HealthWord;
 use muster_state::model::procedure::Procedure;
 use serde_json::json;
 
-use super::{Etcd, join};
+use super::{Etcd, join, render};
 use crate::golden::{child_of_postgres, compare, facts, locks, member, name, peer, refused, running, spec};
 use crate::kind::{Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, ServiceFacts, UpdateStep};
 
@@ -208,4 +208,35 @@ fn the_largest_file_is_reported_in_mib() {
     };
     let told = Etcd.detail(&facts(&service, &spec, vec![with_file(1, 100), with_file(2, 200)]));
     assert_eq!(told, ["locks: largest database file is 192 MiB of a 512 MiB quota, 32 MiB in use"]);
+}
+
+#[test]
+fn a_member_is_defragmented_according_to_its_own_quota() {
+    let (service, spec) = (name("locks"), spec(r#"{"kind":"etcd","members":1}"#));
+    let is_due = |quota: u64| {
+        let size = |mib: u64| (mib << 20).to_string();
+        let status = json!({
+            "header": { "member_id": "7" }, "leader": "7",
+            "dbSize": size(20), "dbSizeInUse": size(1), "dbSizeQuota": size(quota),
+        });
+        let answers = [("health", true, json!({"health":"true"})), ("status", true, status)];
+        let seen = Some(Etcd.interpret(&spec, &running("locks", 1, 1, &answers)));
+        let known = facts(&service, &spec, vec![MemberFacts { seen, ..member(1, "", true) }]);
+        Etcd.due(&ServiceFacts { slots: 1, ..known }).is_some()
+    };
+    assert_eq!([32, 512].map(is_due), [true, false]);
+}
+
+#[test]
+fn a_member_of_0_4_keeps_its_limit_and_its_quota() {
+    let render = |owner| crate::golden::child_of(owner, "etcd").render(0);
+    let current = render(r#"{"kind":"postgres","defaults":2}"#);
+    let mut released = current.clone();
+    released.limits.memory_bytes = 256 << 20;
+    released.env.insert("GOMEMLIMIT".to_owned(), (160_u64 << 20).to_string());
+    let (head, _) = current.files[0].content.split_once("auto-compaction-retention").unwrap();
+    released.files[0].content =
+        format!("{head}auto-compaction-retention: 1h\nquota-backend-bytes: 536870912\n");
+    assert!(render::SIZE_CORRECTION.is_added(&released, &current));
+    assert_eq!(crate::kind::correction::withhold(&[&render::SIZE_CORRECTION], &current, &released), released);
 }

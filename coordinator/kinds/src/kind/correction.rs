@@ -62,6 +62,8 @@ pub enum Part {
     Tmpfs(&'static str),
     /// The stop signal and timeout.
     Stop,
+    /// The memory limit. The scheduler reserves the new one at once.
+    MemoryLimit,
 }
 
 impl Part {
@@ -90,6 +92,7 @@ impl Part {
             Self::Action(name) => restore_entry(&mut rendered.actions, &stored.actions, name),
             Self::Tmpfs(path) => restore_items(&mut rendered.tmpfs, &stored.tmpfs, |it| it.path == path),
             Self::Stop => rendered.stop.clone_from(&stored.stop),
+            Self::MemoryLimit => rendered.limits.memory_bytes = stored.limits.memory_bytes,
         }
     }
 }

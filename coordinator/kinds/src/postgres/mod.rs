@@ -210,7 +210,12 @@ impl Kind for Postgres {
         if defaults_1::lacks_replication_monitor(Settings::of(spec).defaults) {
             &[backup::CORRECTION]
         } else {
-            &[package::LAUNCHER_CORRECTION, package::RECOVERY_CORRECTION, backup::CORRECTION]
+            &[
+                package::LAUNCHER_CORRECTION,
+                package::RECOVERY_CORRECTION,
+                backup::CORRECTION,
+                package::PRIORITY_CORRECTION,
+            ]
         }
     }
 

@@ -77,11 +77,23 @@ pub const RECOVERY_CORRECTION: Correction = Correction {
     ],
 };
 
+/// With this variable, each child of the postmaster gives up the container's OOM protection and takes the score 0.
+const OOM_ADJUST: &str = "PG_OOM_ADJUST_FILE";
+
+pub const PRIORITY_CORRECTION: Correction = Correction {
+    code: "postgres-priorities",
+    summary: "at the memory limit the kernel kills a backend instead of Patroni or the postmaster, and base copies are rate-limited",
+    severity: Severity::Normal,
+    is_in: |rendered| rendered.env.contains_key(OOM_ADJUST),
+    parts: &[Part::Env(OOM_ADJUST), Part::File("/muster/muster_postgres/replication/clone.py")],
+};
+
 /// Adds the files, and starts Patroni through the launcher.
 pub fn add_to(rendered: &mut Rendered) {
     // Patroni and its configuration are the last two words; a shell may precede them.
     let program = rendered.command.len().saturating_sub(2);
     rendered.command.splice(program..program, ["/opt/patroni/bin/python", "-I", LAUNCHER].map(str::to_owned));
+    rendered.env.insert(OOM_ADJUST.to_owned(), "/proc/self/oom_score_adj".to_owned());
     let modules = MODULES.iter().map(|(path, text)| (format!("{DIRECTORY}/{path}"), (*text).to_owned()));
     let entry_points = ENTRY_POINTS.map(|(path, module)| {
         let text = format!(

@@ -6,6 +6,7 @@ use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::Scheduling;
 
+use super::queue::{self, Move};
 use super::reason;
 use crate::facts::copies::Group;
 use crate::facts::{jobs, kind_of, layout_of, mass_failure_hold, policy_of, service_facts};
@@ -13,49 +14,64 @@ use crate::kind::{MemberFacts, ServiceFacts};
 use crate::placement::scheduler::choose;
 use crate::reconcile::operations::replace;
 use crate::reconcile::reason::{named_by_dns, no_other_host, unknown_kind, unplaceable};
-use crate::state::command::{Command, CommandKind};
-use crate::state::{Operation, OperationKind, Outcome, State};
+use crate::state::command::Command;
+use crate::state::{Host, Member, Operation, OperationKind, Outcome, State};
 
 /// The delay before a failed or cancelled operation is started again.
 const PAUSE: Millis = Millis::seconds(600);
 
-/// At most one command per service group that no operation has locked.
+/// Starts the moves whose turn has come.
 pub fn drain(state: &State, now: Timestamp) -> Vec<Command> {
+    queue::start(state, is_draining, now)
+}
+
+fn is_draining(host: &Host) -> bool {
+    host.is_up() && host.scheduling == Scheduling::Draining
+}
+
+/// The next move of each service group that no operation has locked. Its switchovers come first.
+pub(super) fn moves(state: &State, now: Timestamp) -> Vec<Move> {
     if mass_failure_hold(state).is_some() {
         return Vec::new();
     }
     let roots = state.services.iter().filter(|(_, s)| s.parent.is_none() && s.internal.is_none());
     let free = roots.filter(|(name, s)| s.removing.is_none() && state.holder(name).is_none());
     free.filter_map(|(root, _)| {
-        let mut services = state.family(root).filter(|(_, row)| {
+        let services = state.family(root).filter(|(_, row)| {
             jobs::policy(row).is_none() && !policy_of(row).per_host && !policy_of(row).auxiliary
         });
-        let (service, kind) = services.find_map(|(name, _)| Some((name, next(state, name, now)?)))?;
-        let seen = Some(state.fence(service));
-        Some(Command::internal(CommandKind::StartOperation { service: service.clone(), kind, seen }))
+        let here: Vec<&Member> = services
+            .flat_map(|(name, _)| state.members_of(name).into_values())
+            .filter(|(id, row)| state.hosts.get(&row.host).is_some_and(is_draining) && !follows(state, *id))
+            .map(|(_, row)| row)
+            .collect();
+        let first = |next: fn(&State, &Member, Timestamp) -> Option<OperationKind>| {
+            here.iter().find_map(|row| {
+                let service = &row.slot.service;
+                let kind =
+                    next(state, row, now).filter(|kind| !failed_recently(state, service, kind, now))?;
+                Some(Move { host: row.host.clone(), service: service.clone(), kind })
+            })
+        };
+        first(switchover).or_else(|| first(replacement))
     })
     .collect()
 }
 
-/// The next operation that moves a member of the service, or its primary role, off a draining host.
-fn next(state: &State, name: &Name, now: Timestamp) -> Option<OperationKind> {
-    let draining = |host: &HostId| {
-        state.hosts.get(host).is_some_and(|row| row.is_up() && row.scheduling == Scheduling::Draining)
-    };
-    let here: Vec<u32> = state
-        .members_of(name)
-        .into_iter()
-        .filter(|(_, (_, m))| draining(&m.host))
-        .map(|(slot, _)| slot)
-        .collect();
-    here.iter().find_map(|slot| {
-        let (_, row) = state.members_of(name).remove(slot).filter(|(id, _)| !follows(state, *id))?;
-        let wanted = match stays(state, name, *slot, &row.host, now) {
-            None => Some(OperationKind::Replace { slot: *slot, confirm_lost: false }),
-            Some(_) => role(state, name, *slot, now),
-        };
-        wanted.filter(|wanted| !failed_recently(state, name, wanted, now))
-    })
+fn switchover(state: &State, row: &Member, now: Timestamp) -> Option<OperationKind> {
+    let wanted = role(state, &row.slot.service, row.slot.index, now)?;
+    // A role that keeps returning must not block the queue. The member's replacement moves it once more.
+    let has_returned = state.operations.values().any(|op| {
+        op.service == row.slot.service
+            && op.kind == wanted
+            && op.outcome.is_some_and(|(at, _)| now.since(at) < PAUSE)
+    });
+    (!has_returned || replacement(state, row, now).is_none()).then_some(wanted)
+}
+
+fn replacement(state: &State, row: &Member, now: Timestamp) -> Option<OperationKind> {
+    let can_leave = stays(state, &row.slot.service, row.slot.index, &row.host, now).is_none();
+    can_leave.then_some(OperationKind::Replace { slot: row.slot.index, confirm_lost: false })
 }
 
 /// Whether a member moves with another one whose volumes it shares.
@@ -63,7 +79,7 @@ pub fn follows(state: &State, id: MemberId) -> bool {
     Group::of(state, id).is_some_and(|group| group.first().0 != id)
 }
 
-/// A switchover away from a member that stays on its host. The target's host must have a lower urgency, the lowest first, or
+/// A switchover away from a member on a host that is being vacated. The target's host must have a lower urgency, the lowest first, or
 /// two such hosts would pass the role back and forth.
 pub fn role(state: &State, name: &Name, slot: u32, now: Timestamp) -> Option<OperationKind> {
     let (facts, kind) = (service_facts(state, name, now)?, kind_of(state.services.get(name)?)?);

@@ -7,6 +7,7 @@ use muster_model::time::Timestamp;
 use muster_model::view::CoordinatorView;
 
 use super::drain;
+use super::queue::{self, Move};
 use crate::facts::copies::Group;
 use crate::facts::survivability;
 use crate::facts::{jobs, kind_of, layout_of, mass_failure_hold, prerequisites, service_facts};
@@ -18,34 +19,44 @@ use crate::state::{Host, Member, OperationKind, Phase, State};
 
 /// Prepares the services of each host that enters maintenance, then stops its members.
 pub fn maintenance(state: &State, now: Timestamp) -> Vec<Command> {
-    let prepared = state.hosts.iter().filter(|(_, host)| host.is_in_maintenance() && host.works());
-    prepared.flat_map(|(id, host)| prepare(state, id, host, now)).collect()
-}
-
-fn prepare(state: &State, id: &HostId, host: &Host, now: Timestamp) -> Vec<Command> {
     if mass_failure_hold(state).is_some() {
         return Vec::new();
     }
-    let here = services_on(state, id);
-    let mut commands = Vec::new();
-    for name in &here {
-        let begun = |c: &Command| matches!(&c.what, CommandKind::StartOperation { service, .. } if state.root(service) == state.root(name));
-        if state.holder(name).is_some() || commands.iter().any(begun) {
-            continue;
+    let mut commands = queue::start(state, is_entering, now);
+    for (id, host) in state.hosts.iter().filter(|(_, host)| is_entering(host)) {
+        if waits(state, id, host.outage_accepted, now).is_empty() && moves_off(state, id, now).is_empty() {
+            let seen =
+                services_on(state, id).iter().map(|name| state.fence(name)).max().unwrap_or(LogIndex(0));
+            commands.push(Command::internal(CommandKind::RestHost { host: id.clone(), seen }));
         }
-        let Some(kind) = moved(state, name, id, now) else { continue };
-        let seen = Some(state.fence(name));
-        commands.push(Command::internal(CommandKind::StartOperation {
-            service: (*name).clone(),
-            kind,
-            seen,
-        }));
-    }
-    if commands.is_empty() && waits(state, id, host.outage_accepted, now).is_empty() {
-        let seen = here.iter().map(|name| state.fence(name)).max().unwrap_or(LogIndex(0));
-        commands.push(Command::internal(CommandKind::RestHost { host: id.clone(), seen }));
     }
     commands
+}
+
+fn is_entering(host: &Host) -> bool {
+    host.is_in_maintenance() && host.works()
+}
+
+/// The next move of each service group that no operation has locked.
+pub(super) fn moves(state: &State, now: Timestamp) -> Vec<Move> {
+    let entering =
+        state.hosts.iter().filter(|(_, host)| is_entering(host) && mass_failure_hold(state).is_none());
+    entering.flat_map(|(id, _)| moves_off(state, id, now)).collect()
+}
+
+fn moves_off(state: &State, id: &HostId, now: Timestamp) -> Vec<Move> {
+    let mut moves: Vec<Move> = Vec::new();
+    for name in services_on(state, id) {
+        if state.holder(name).is_none() && moves.iter().all(|it| state.root(&it.service) != state.root(name))
+        {
+            moves.extend(moved(state, name, id, now).map(|kind| Move {
+                host: id.clone(),
+                service: name.clone(),
+                kind,
+            }));
+        }
+    }
+    moves
 }
 
 /// The services with members on the host, including child services.
@@ -97,7 +108,8 @@ fn stops(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<Stri
 /// The reasons why the host's members cannot be stopped yet.
 #[must_use]
 pub fn waits(state: &State, id: &HostId, outage: bool, now: Timestamp) -> Vec<String> {
-    let why = obstacles(state, id, outage, now);
+    let mut why = obstacles(state, id, outage, now);
+    why.extend(queue::waiting(state, id, now).into_iter().map(|(name, why)| format!("{name}: {why}")));
     if !why.is_empty() {
         return why;
     }
@@ -108,7 +120,7 @@ pub fn waits(state: &State, id: &HostId, outage: bool, now: Timestamp) -> Vec<St
 
 /// Whether the members of a host that is entering maintenance only have to leave the gateways before they are stopped.
 pub fn is_prepared(state: &State, id: &HostId, now: Timestamp) -> bool {
-    let host = state.hosts.get(id).filter(|host| host.is_in_maintenance() && host.works());
+    let host = state.hosts.get(id).filter(|host| is_entering(host));
     host.is_some_and(|host| {
         mass_failure_hold(state).is_none() && obstacles(state, id, host.outage_accepted, now).is_empty()
     })

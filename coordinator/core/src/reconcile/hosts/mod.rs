@@ -5,5 +5,6 @@ pub(crate) mod ca_rotation;
 pub(crate) mod drain;
 pub(crate) mod maintenance;
 pub(crate) mod publish;
+pub(crate) mod queue;
 mod reason;
 pub(crate) mod removal;

@@ -12,14 +12,16 @@ use crate::scenarios::apps::images::resident;
 use crate::specs;
 use crate::suite::{Effect, Scenario};
 
-pub const SCENARIOS: &[Scenario] = &[Scenario {
+pub const SCENARIOS: &[Scenario] = &[AGENT, super::priorities::PRIORITIES];
+
+const AGENT: Scenario = Scenario {
     name: "agent-memory",
     what: "an agent with 30 members re-creates over 1,000 containers while its memory is measured",
     medians: &[("growth_mb", 1.0), ("largest_mb", 15.0)],
     effect: Effect::Changes,
     act: agents,
     ..Scenario::DEFAULT
-}];
+};
 
 /// The app's replicas, all of which each round re-creates.
 const MEMBERS: usize = 30;

@@ -8,5 +8,6 @@ pub mod log_bounds;
 pub mod maintenance;
 pub mod memory;
 pub mod partial_faults;
+pub mod priorities;
 pub mod replacement;
 pub mod whatif;

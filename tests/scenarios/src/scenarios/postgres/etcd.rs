@@ -27,11 +27,11 @@ pub const DEFRAGMENT: Scenario = Scenario {
 
 const WHOLE: Duration = Duration::from_secs(180);
 /// The deadline for reaching the quota.
-const FILLED: Duration = Duration::from_secs(540);
+const FILLED: Duration = Duration::from_secs(120);
 const KEY: &str = "/garbage";
-/// Numbers of writes, each of which takes 6 KiB in the file: for 180 MiB, and for more than the quota of 512 MiB.
-const MANY: u32 = 30_000;
-const TOO_MANY: u32 = 95_000;
+/// Numbers of writes, each of which takes 6 KiB in the file: for 18 MiB, and for more than the quota of 32 MiB.
+const MANY: u32 = 3_000;
+const TOO_MANY: u32 = 6_500;
 
 /// Simulates two accidental bulk writes. The first is deleted again, and the second exhausts the quota.
 fn defragment(platform: &Platform) -> Result<Value> {
@@ -42,7 +42,7 @@ fn defragment(platform: &Platform) -> Result<Value> {
     let before = locks.sizes()?;
     let last = locks.last()?.map(|op| op.id);
     locks.ctl(&["del", KEY])?;
-    // etcd compacts automatically only once an hour.
+    // etcd compacts automatically only every ten minutes.
     let revision = locks.status()?[0]["Status"]["header"]["revision"].to_string();
     locks.ctl(&["compaction", "--physical", "--command-timeout=60s", &revision])?;
     let begin = Instant::now();
@@ -50,7 +50,7 @@ fn defragment(platform: &Platform) -> Result<Value> {
     let small_after = begin.elapsed().as_secs_f64();
     let after = locks.sizes()?;
     ensure!(
-        before.iter().all(|mib| *mib > 160) && after.iter().all(|mib| *mib < 32),
+        before.iter().all(|mib| *mib >= 16) && after.iter().all(|mib| *mib < 4),
         "{before:?}, then {after:?} MiB"
     );
     let slots: std::collections::BTreeSet<&String> = order.iter().collect();

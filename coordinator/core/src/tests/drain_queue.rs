@@ -1,0 +1,104 @@
+//! The order in which drains and maintenance move primaries and members.
+
+use muster_model::view::Scheduling;
+
+use super::families::{begins, world_of};
+use super::*;
+use crate::reconcile::queued_moves;
+use crate::state::OperationKind;
+
+const DATABASES: [&str; 3] = ["a", "b", "c"];
+
+/// Three databases whose primaries are all on host 1, which is being vacated. Host 4 is empty.
+fn vacating(scheduling: Scheduling) -> World {
+    let postgres = serde_json::json!({ "kind": "postgres" });
+    let mut world = world_of(3, serde_json::json!({ "a": postgres, "b": postgres, "c": postgres }));
+    world.join(4);
+    for service in DATABASES.map(name) {
+        let members = world.state.members_of(&service);
+        let (id, _) = members.values().find(|(_, row)| row.host == host_id(1)).unwrap();
+        world.leaders.insert(service, *id);
+    }
+    world.run_for(Millis::seconds(10));
+    world.must(CommandKind::SetScheduling { host: host_id(1), scheduling, outage: false });
+    world
+}
+
+/// The operations of the databases themselves.
+fn moves(state: &State) -> Vec<&Operation> {
+    state.operations.values().filter(|it| DATABASES.contains(&it.service.as_str())).collect()
+}
+
+fn order(state: &State) -> Vec<String> {
+    let moves = moves(state);
+    for pair in moves.windows(2) {
+        assert!(pair[0].outcome.is_some_and(|(at, _)| at <= pair[1].started), "they overlap: {pair:#?}");
+    }
+    moves.iter().map(|it| format!("{} {}", it.kind.name(), it.service)).collect()
+}
+
+fn codes(world: &World) -> Vec<String> {
+    let waiting = queued_moves(&world.state, &host_id(1), world.now);
+    waiting.iter().map(|(service, why)| format!("{service} {}", why.code())).collect()
+}
+
+/// A drain that waits for the new member of `a`.
+fn copying() -> (World, OperationId) {
+    let mut world = vacating(Scheduling::Draining);
+    world.run_until("a copy", |state| moves(state).iter().any(|it| it.awaited_member().is_some()));
+    world.agents();
+    let id = world.state.holder(&name("a")).unwrap().0;
+    (world, id)
+}
+
+#[test]
+fn a_drain_switches_over_first_and_then_copies_one_at_a_time() {
+    let mut world = vacating(Scheduling::Draining);
+    assert_eq!(codes(&world), ["b drain-queued", "c drain-queued"]);
+    world.lead();
+    assert_eq!(codes(&world), ["b drain-behind-switchover", "c drain-behind-switchover"]);
+    world.run_until("empty", |state| state.members_on(&host_id(1)).next().is_none());
+    let expected = ["switchover a", "switchover b", "switchover c", "replace a", "replace b", "replace c"];
+    assert_eq!(order(&world.state), expected);
+}
+
+#[test]
+fn maintenance_switches_over_one_at_a_time() {
+    let mut world = vacating(Scheduling::Maintenance);
+    let waits = reconcile::maintenance_waits(&world.state, &host_id(1), false, world.now);
+    assert!(waits.iter().any(|why| why.starts_with("b: queued")), "{waits:?}");
+    world.run_until("at rest", |state| reconcile::rests(state, &host_id(1)));
+    assert_eq!(order(&world.state), ["switchover a", "switchover b", "switchover c"]);
+}
+
+#[test]
+fn a_switchover_that_does_not_end_loses_its_turn() {
+    let mut world = vacating(Scheduling::Draining);
+    world.lead();
+    assert!(matches!(moves(&world.state)[0].kind, OperationKind::Switchover { .. }));
+    assert_eq!(begins(&world, "drain"), [""; 0]);
+    world.now = world.now.after(Millis::seconds(60));
+    assert_eq!(begins(&world, "drain"), ["b: switchover"]);
+}
+
+#[test]
+fn a_copy_that_is_paused_or_stuck_loses_its_turn() {
+    type Change = fn(&mut World, OperationId);
+    let changes: [Change; 3] = [
+        |world, id| {
+            world.state.operations.get_mut(&id).unwrap().needs_operator = Some(paused(test_reason("failed")));
+        },
+        |world, id| {
+            let new = world.state.operations[&id].awaited_member().unwrap();
+            world.state.members.get_mut(new).unwrap().observed = None;
+        },
+        |world, _| world.now = world.now.after(Millis::seconds(3_600)),
+    ];
+    for change in changes {
+        let (mut world, id) = copying();
+        world.now = world.now.after(Millis::seconds(3_600));
+        assert_eq!(codes(&world), ["b drain-behind-copy", "c drain-behind-copy"]);
+        change(&mut world, id);
+        assert_eq!(begins(&world, "drain"), ["b: replace"]);
+    }
+}
