@@ -7,6 +7,7 @@ mod resp;
 mod s3;
 mod s3_caller;
 mod s3_heal;
+mod s3_uploads;
 mod s3_users;
 mod sql;
 

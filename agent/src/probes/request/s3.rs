@@ -9,7 +9,7 @@ use muster_runtime::clock::SystemClock;
 use serde_json::{Value, json};
 
 use super::s3_caller::Caller;
-use super::{s3_heal, s3_users};
+use super::{s3_heal, s3_uploads, s3_users};
 use crate::shared::target::Target;
 
 /// Number of canary object names. They are reused, so the objects of failed probes do not accumulate.
@@ -48,6 +48,7 @@ pub(super) async fn ask(target: &Target, ask: &S3Ask, limit: Duration) -> Result
         S3Operation::Heal { token: Some(token), except } => {
             s3_heal::follow(&caller, token, except, limit).await.map(text)
         }
+        S3Operation::Uploads { refused, except } => s3_uploads::set(&caller, *refused, except).await,
         S3Operation::ImportUsers(users) => s3_users::import(&caller, users, &target.secrets).await.map(told),
     }
 }

@@ -98,7 +98,16 @@ pub enum S3Operation {
         /// The bucket to ignore: its canary objects are created and deleted during the heal.
         except: String,
     },
+    /// Makes all buckets refuse uploads, or accept them again. Needs [`super::CLASSES_FEATURE`].
+    Uploads {
+        refused: bool,
+        /// The bucket to ignore.
+        except: String,
+    },
 }
+
+/// The code of a probe that reached its server, and could not restrict it or lift its restriction.
+pub const RESTRICTION_FAILED: i32 = 70;
 
 /// A user of an S3 server.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]

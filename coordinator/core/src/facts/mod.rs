@@ -21,6 +21,7 @@ mod reason;
 pub mod references;
 pub mod rehearsal;
 pub mod restore;
+pub mod restriction;
 pub mod revisions;
 pub mod secrets;
 pub mod served;

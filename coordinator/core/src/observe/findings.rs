@@ -4,7 +4,7 @@ use muster_model::observed::{FailureCause, MemberStatus};
 use muster_model::spec::Size;
 
 use crate::facts::kind_of;
-use crate::kind::monitor;
+use crate::kind::{monitor, restriction};
 use crate::model::findings::Findings;
 use crate::state::format::FORMAT_5;
 use crate::state::{Member, State};
@@ -28,6 +28,7 @@ pub fn of(state: &State, member: &Member, status: &MemberStatus) -> Findings {
         member.rendering.as_ref().filter(|it| was_killed && it.container_hash == status.container_hash);
     let mut findings = Findings::default();
     findings.warnings.extend(present.map(|it| out_of_memory(Size(it.rendered.limits.memory_bytes))));
+    findings.warnings.extend(kind.restriction().into_iter().flat_map(|it| restriction::warnings(it, status)));
     if let Some(kind) = kind.monitor() {
         let stored = member.observed.as_ref().and_then(|seen| seen.findings.usage);
         findings.warnings.extend(kind.warnings(status));

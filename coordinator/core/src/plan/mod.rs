@@ -12,7 +12,7 @@ mod entry;
 mod forwarders;
 pub(crate) mod links;
 mod others;
-mod probes;
+pub(crate) mod probes;
 pub(crate) mod routing;
 pub(crate) mod rules;
 pub(crate) mod secret_versions;

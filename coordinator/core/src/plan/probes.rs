@@ -1,17 +1,36 @@
 //! The probes that a member gets in its host plan. They are never stored, so they change no rendering.
 
+use muster_model::capabilities::CLASSES;
 use muster_model::plan::ProbeSpec;
 
-use crate::facts::{fences, kind_of};
+use crate::facts::{fences, kind_of, restriction};
+use crate::kind::restriction::probe;
 use crate::state::format::FORMAT_5;
 use crate::state::{Member, State};
 
 pub fn added(state: &State, member: &Member) -> impl Iterator<Item = ProbeSpec> + use<> {
-    fences::probe(state, member).into_iter().chain(monitor(state, member))
+    let restriction = restriction(state, member).or_else(|| owners_restriction(state, member));
+    fences::probe(state, member).into_iter().chain(monitor(state, member)).chain(restriction)
 }
 
 fn monitor(state: &State, member: &Member) -> Option<ProbeSpec> {
     let name = &member.slot.service;
     let service = state.services.get(name).filter(|_| state.format >= FORMAT_5)?;
     kind_of(service)?.monitor()?.probe(name, &service.spec)
+}
+
+fn restriction(state: &State, member: &Member) -> Option<ProbeSpec> {
+    let name = &member.slot.service;
+    let kind = restriction::of_kind(state, name)?;
+    let is_current = CLASSES.is_available(state.format, &state.hosts.get(&member.host)?.facts);
+    let limit = restriction::limit(state, name);
+    (is_current || !kind.needs_current_agent()).then(|| probe(limit.is_some(), kind.ask(name, limit)))
+}
+
+fn owners_restriction(state: &State, member: &Member) -> Option<ProbeSpec> {
+    let child = state.services.get(&member.slot.service)?;
+    let owner = &child.parent.as_ref()?.owner;
+    let kind = restriction::of_kind(state, owner)?;
+    let is_in_force = restriction::is_in_force(state, owner);
+    Some(probe(is_in_force, kind.ask_child(&child.spec, is_in_force)?))
 }

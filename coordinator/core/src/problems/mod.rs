@@ -10,6 +10,7 @@ mod gateways;
 mod hosts;
 mod jobs;
 mod operations;
+mod outgrown;
 mod receivers;
 mod repairs;
 mod services;
@@ -33,6 +34,7 @@ pub fn checks() -> impl Iterator<Item = &'static Check> {
         disks::CHECKS,
         repairs::CHECKS,
         services::CHECKS,
+        outgrown::CHECKS,
         backups::CHECKS,
         jobs::CHECKS,
         operations::CHECKS,

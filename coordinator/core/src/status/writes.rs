@@ -4,6 +4,7 @@
 use muster_model::observed::Impairment;
 use muster_model::view::{Health, HealthWord};
 
+use crate::facts::restriction;
 use crate::kind::{Kind, MemberFacts, ServiceFacts};
 use crate::state::State;
 
@@ -15,7 +16,8 @@ pub fn health(state: &State, kind: &dyn Kind, service: &ServiceFacts<'_>) -> Hea
         let failing = host.conditions.iter().find(|it| it.code == Impairment::DiskFailing.code())?;
         Some(failing.text.clone())
     };
-    let failures = if service.formed { kind.write_failures(service, &disk_error) } else { Vec::new() };
+    let mut failures = if service.formed { kind.write_failures(service, &disk_error) } else { Vec::new() };
+    failures.extend(restriction::refusal(state, service.name));
     if !failures.is_empty() {
         health.word = health.word.max(HealthWord::Down);
         health.reasons.retain(|reason| !failures.contains(reason));

@@ -85,6 +85,7 @@ mod rendering;
 mod replace;
 mod replace_steps;
 mod restores;
+mod restrictions;
 mod resumed;
 mod rollbacks;
 mod rotation;

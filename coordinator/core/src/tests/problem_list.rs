@@ -166,6 +166,7 @@ fn of_services(check: &str) -> Option<Case> {
                 Some(PrimaryChange { at: world.now, from: 1, to: 2 });
         }),
         "service" => with_member(|seen| seen.ready = false),
+        "database-full" => Case::of(super::restrictions::outgrown()),
         "member-warning" => {
             with_member(|seen| seen.findings.warnings = vec![Reason::untyped("a slot holds WAL")])
         }

@@ -39,6 +39,7 @@ mod provider;
 pub mod publish;
 pub(crate) mod quorum;
 pub mod reason;
+pub mod restriction;
 pub mod rotate;
 pub mod routing;
 pub mod settings;
@@ -211,6 +212,11 @@ pub trait Kind: Lifecycle {
 
     /// See [`Monitor`].
     fn monitor(&self) -> Option<&dyn Monitor> {
+        None
+    }
+
+    /// See [`restriction::Restriction`].
+    fn restriction(&self) -> Option<&dyn restriction::Restriction> {
         None
     }
 

@@ -21,6 +21,7 @@ mod monitor;
 mod observe;
 mod reason;
 mod render;
+mod restriction;
 mod rights;
 pub mod router;
 mod settings;
@@ -53,6 +54,7 @@ use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::monitor::Monitor;
 use crate::kind::publish::{self, Publish};
+use crate::kind::restriction::Restriction;
 use crate::kind::rotate::{self, Rotation};
 use crate::kind::settings_schema::describe;
 use crate::kind::versions::ReleaseLine;
@@ -199,6 +201,10 @@ impl Kind for Mariadb {
     }
 
     fn monitor(&self) -> Option<&dyn Monitor> {
+        Some(self)
+    }
+
+    fn restriction(&self) -> Option<&dyn Restriction> {
         Some(self)
     }
 

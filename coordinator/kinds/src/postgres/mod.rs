@@ -32,6 +32,7 @@ mod render;
 mod replication;
 #[cfg(test)]
 mod replication_tests;
+mod restriction;
 mod roles;
 mod rotate;
 mod scripts;
@@ -71,6 +72,7 @@ use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::monitor::Monitor;
 use crate::kind::publish::{self, Publish};
+use crate::kind::restriction::Restriction;
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
 use crate::kind::versions::ReleaseLine;
@@ -224,7 +226,8 @@ impl Kind for Postgres {
     }
 
     fn interpret(&self, spec: &ServiceSpec, status: &MemberStatus) -> Observed {
-        witness::observe(declared::observe(observe::interpret(spec, status), status), status)
+        let seen = declared::observe(observe::interpret(spec, status), status);
+        restriction::observe(witness::observe(seen, status), status)
     }
 
     fn carry_over(&self, last: &Observed, new: Observed) -> Observed {
@@ -248,6 +251,10 @@ impl Kind for Postgres {
     }
 
     fn monitor(&self) -> Option<&dyn Monitor> {
+        Some(self)
+    }
+
+    fn restriction(&self) -> Option<&dyn Restriction> {
         Some(self)
     }
 

@@ -18,6 +18,7 @@ mod metrics;
 mod observe;
 mod reason;
 pub(super) mod render;
+mod restriction;
 mod rights;
 #[cfg(test)]
 mod rights_tests;
@@ -49,6 +50,7 @@ pub(crate) use self::front::CONDITION_FILTER;
 use self::settings::{Mode, Settings};
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::front::Front;
+use crate::kind::restriction::Restriction;
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
 use crate::kind::{
@@ -196,6 +198,10 @@ impl Kind for S3 {
     }
 
     fn routable(&self) -> Option<&dyn crate::kind::routing::Routable> {
+        Some(self)
+    }
+
+    fn restriction(&self) -> Option<&dyn Restriction> {
         Some(self)
     }
 

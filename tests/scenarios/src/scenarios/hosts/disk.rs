@@ -53,7 +53,7 @@ pub fn prepare(platform: &Platform) -> Result<()> {
 }
 
 /// Moves Muster's data to a small file system. Call it before there are members.
-fn small_disk(host: &Host) -> Result<()> {
+pub fn small_disk(host: &Host) -> Result<()> {
     if exec(host, &["cat", "/proc/mounts"])?
         .lines()
         .any(|line| line.starts_with("/dev/loop") && line.contains(DISK))

@@ -7,6 +7,7 @@ pub mod faults;
 pub mod log_bounds;
 pub mod maintenance;
 pub mod memory;
+pub mod outgrown;
 pub mod partial_faults;
 pub mod priorities;
 pub mod replacement;
