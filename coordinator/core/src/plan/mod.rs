@@ -156,6 +156,7 @@ impl<'a> Plans<'a> {
                 .flat_map(|(id, row)| probes::added(state, row).map(|it| (*id, it)))
                 .collect(),
             watchdogs: active.iter().filter_map(|(id, row)| Some((*id, watchdog::of(state, row)?))).collect(),
+            classes: active.iter().filter_map(|(id, row)| Some((*id, class::of(state, row)?))).collect(),
             disk_limits: active.iter().filter_map(|(id, row)| Some((*id, disk_limit(state, row)?))).collect(),
             outdated_setups: active
                 .iter()
@@ -198,6 +199,8 @@ struct Outline<'a> {
     outdated_setups: Vec<MemberId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     watchdogs: Vec<(MemberId, Watchdog)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    classes: Vec<(MemberId, muster_model::plan::Class)>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     disk_limits: Vec<(MemberId, u64)>,
     discard: Vec<MemberId>,

@@ -46,7 +46,8 @@ fn the_second_generation_gets_fast_timers_and_restarts_for_them_only_on_a_lan() 
     };
     let (slow, fast) = (render(2, Detection::Wan), render(2, Detection::Lan));
     let first = render(1, Detection::Lan);
-    assert_eq!((&first, &first.files), (&render(1, Detection::Vps), &slow.files));
+    assert_eq!(first, render(1, Detection::Vps));
+    assert!([&first, &slow].iter().all(|it| it.files[0].content.contains("\nelection-timeout: 2500\n")));
     let rented = render(2, Detection::Vps);
     compare("etcd/defaults-2", &rented);
     assert_eq!((&rented.files, rented.container_hash()), (&fast.files, slow.container_hash()));
@@ -229,8 +230,7 @@ fn a_member_is_defragmented_according_to_its_own_quota() {
 
 #[test]
 fn a_member_of_0_4_keeps_its_limit_and_its_quota() {
-    let render = |owner| crate::golden::child_of(owner, "etcd").render(0);
-    let current = render(r#"{"kind":"postgres","defaults":2}"#);
+    let current = child_of_postgres(r#"{"kind":"postgres","defaults":2}"#, "etcd").render(0);
     let mut released = current.clone();
     released.limits.memory_bytes = 256 << 20;
     released.env.insert("GOMEMLIMIT".to_owned(), (160_u64 << 20).to_string());

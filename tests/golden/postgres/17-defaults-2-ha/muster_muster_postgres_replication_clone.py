@@ -19,6 +19,13 @@ SLOT_SECONDS = 12
 # A database whose size this user may not read counts as large.
 IS_LARGE = """SELECT sum(CASE WHEN has_database_privilege(oid, 'CONNECT') THEN pg_database_size(oid) ELSE 2 ^ 28 END) > 2 ^ 28
               FROM pg_database WHERE datallowconn"""
+# In kB/s. The rate is raised for a copy that would take longer than PACED_SECONDS. pg_basebackup accepts at most RATE_MAX.
+RATE_PER_CORE = 32 * 1024
+RATE_MAX = 1024 * 1024
+PACED_SECONDS = 3600
+# Any user may read the size of the default tablespace.
+SIZE_AND_STANDBYS = """SELECT pg_tablespace_size('pg_default') / 1024, count(*) FROM pg_stat_replication
+                       WHERE application_name = ANY(%s)"""
 
 
 def usable_slot(source: Any, name: str) -> bool:
@@ -42,6 +49,23 @@ def slot_option(host: str) -> list[str]:
     except Exception as error:  # noqa: BLE001 - the copy works without this step
         server.log("clone", f"using a temporary slot: {server.first_line(error)}")
         return []
+
+
+def rate_option(host: str) -> list[str]:
+    """Leaves the source capacity for its clients. Without another standby, the copy is urgent and has no limit."""
+    config = server.config()
+    others = [name for name in config["members"] if name != config["member"]]
+    try:
+        with standby.connect_to(host) as source:
+            size, standbys = source.execute(SIZE_AND_STANDBYS, (others,)).fetchone()
+    except Exception as error:  # noqa: BLE001 - the copy works without this step
+        server.log("clone", f"copying without a rate limit: {server.first_line(error)}")
+        return []
+    rate = max(RATE_PER_CORE * len(os.sched_getaffinity(0)), size // PACED_SECONDS)
+    if not standbys or rate > RATE_MAX:
+        return []
+    server.log("clone", f"copying at up to {rate // 1024} MiB/s")
+    return [f"--max-rate={rate}"]
 
 
 def base_backup(connstring: str, options: list[str]) -> int:
@@ -78,7 +102,7 @@ def main() -> int:
     connstring = parser.parse_known_args()[0].connstring
     host = str(conninfo_to_dict(connstring)["host"])
     try:
-        status = base_backup(connstring, slot_option(host))
+        status = base_backup(connstring, slot_option(host) + rate_option(host))
         if status == 0 and server.config()["slots"]:
             copy_slots(host)
         return status
