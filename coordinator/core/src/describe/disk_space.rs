@@ -7,7 +7,7 @@ use muster_model::ids::{MemberId, Name};
 use muster_model::observed::{DiskReport, MemberSpace};
 use muster_model::view::{DiskCategory, DiskConsumer, DiskGrowth, HostDiskView, MemberDiskView};
 
-use crate::facts::disk_space::{forecast, growth, stop_of};
+use crate::facts::disk_space::{full_in, growth, stop_of};
 use crate::state::{Host, HostDisk, State};
 
 /// Absent until the member has been measured or stopped. `live` is a newer report of its host than the stored one.
@@ -38,7 +38,7 @@ pub fn host(state: &State, host: &Host) -> Option<HostDiskView> {
     Some(HostDiskView {
         file_systems: disk.report.file_systems.clone(),
         consumers: consumers(state, disk),
-        full_in_ms: forecast(disk).map(|(_, left)| left),
+        full_in_ms: full_in(disk),
     })
 }
 

@@ -121,14 +121,13 @@ fn recent(lows: &HourlyLows, bytes: u64) -> u64 {
     lows.0.iter().rev().take(2).min().map_or(0, |low| bytes.saturating_sub(low << 20))
 }
 
-/// The lasting growth in bytes per day: the smaller rise between the lows of the last three periods of this length. One
-/// import raises only one of them, and a sawtooth none. Absent while the history is shorter.
+/// The lasting growth in bytes per day: the smallest rise between the lows of the last four periods of this length. One
+/// import causes at most two of those rises, and a sawtooth none. Absent while the history is shorter.
 #[must_use]
 pub fn growth_over(lows: &HourlyLows, hours: usize) -> Option<u64> {
-    lows.0.len().checked_sub(3 * hours)?;
+    lows.0.len().checked_sub(4 * hours)?;
     let low = |period: usize| lows.0.iter().rev().skip(period * hours).take(hours).min().copied();
-    let (last, middle, first) = (low(0)?, low(1)?, low(2)?);
-    let rise = last.saturating_sub(middle).min(middle.saturating_sub(first));
+    let rise = (0..3).filter_map(|period| Some(low(period)?.saturating_sub(low(period + 1)?))).min()?;
     Some((rise << 20).saturating_mul(24) / hours as u64)
 }
 
@@ -146,9 +145,19 @@ pub fn time_left(file_system: &FileSystem, bytes_per_day: u64) -> Option<Millis>
     Some(Millis(u64::try_from(left).unwrap_or(u64::MAX)))
 }
 
-/// The stored forecast of a host, with the time that it leaves.
+/// The file system at its fullest in the last day, so that a forecast does not follow a daily rotation.
 #[must_use]
-pub fn forecast(disk: &HostDisk) -> Option<(Forecast, Millis)> {
-    let forecast = disk.forecast?;
-    Some((forecast, time_left(disk.report.file_systems.get(forecast.file_system)?, forecast.bytes_per_day)?))
+pub fn at_daily_peak(lows: &HourlyLows, file_system: &FileSystem) -> FileSystem {
+    let peak = lows.0.iter().rev().take(24).max().map_or(0, |mib| mib << 20);
+    FileSystem { free: file_system.free.min(file_system.bytes.saturating_sub(peak)), ..file_system.clone() }
+}
+
+/// The time that a host's stored forecast leaves.
+#[must_use]
+pub fn full_in(disk: &HostDisk) -> Option<Millis> {
+    let Forecast { file_system: index, bytes_per_day, .. } = disk.forecast?;
+    time_left(
+        &at_daily_peak(disk.history.used.get(index)?, disk.report.file_systems.get(index)?),
+        bytes_per_day,
+    )
 }

@@ -8,7 +8,7 @@ use muster_model::observed::{DiskReport, FileSystem, MemberSpace, OtherSpace, Re
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::DiskGrowth;
 
-use crate::facts::disk_space::{PERIODS, growth_over, is_short, time_left, used_bytes};
+use crate::facts::disk_space::{PERIODS, at_daily_peak, growth_over, is_short, time_left, used_bytes};
 use crate::state::command::{Command, CommandKind};
 use crate::state::format::FORMAT_6;
 use crate::state::{Forecast, Host, HostDisk, HourlyLows, State};
@@ -104,31 +104,33 @@ fn differs_materially(old: &DiskReport, new: &DiskReport) -> bool {
 fn forecast(disk: &HostDisk, new: &DiskReport) -> Option<Forecast> {
     let all = new.file_systems.iter().zip(&disk.history.used).enumerate();
     let found = all.flat_map(|(index, (file_system, lows))| {
-        let is_open = disk.forecast.is_some_and(|it| it.file_system == index);
+        let open = disk.forecast.filter(|it| it.file_system == index);
+        // The history does not have this report yet, and space may just have been freed.
+        let mut lows = lows.clone();
+        if let Some(last) = lows.0.back_mut() {
+            *last = (used_bytes(file_system) >> 20).min(*last);
+        }
         PERIODS.into_iter().filter_map(move |(hours, ahead)| {
-            let bytes_per_day = growth_over(lows, hours)?;
-            let left = time_left(file_system, bytes_per_day)?;
-            let is_due = match is_open {
-                true => {
-                    time_left(&at_daily_peak(lows, file_system), bytes_per_day)?.0 < ahead.0.saturating_mul(2)
-                }
-                false => left < ahead && !has_receded_from(lows, file_system),
-            };
-            is_due.then_some((left, Forecast { file_system: index, hours, bytes_per_day }))
+            let bytes_per_day = growth_over(&lows, hours)?;
+            let left = time_left(&at_daily_peak(&lows, file_system), bytes_per_day)?;
+            let is_soon = left.0 < ahead.0 * if open.is_some() { 2 } else { 1 };
+            let is_lasting =
+                open.is_some_and(|it| it.hours == hours) || !is_rotation(&lows, hours, file_system);
+            (is_soon && is_lasting).then_some((left, Forecast { file_system: index, hours, bytes_per_day }))
         })
     });
     found.min_by_key(|(left, _)| *left).map(|(_, forecast)| forecast)
 }
 
-/// The file system at its fullest in the last day, so that a rotation does not end a forecast.
-fn at_daily_peak(lows: &HourlyLows, file_system: &FileSystem) -> FileSystem {
-    let peak = lows.0.iter().rev().take(24).max().map_or(0, |mib| mib << 20);
-    FileSystem { free: file_system.free.min(file_system.bytes.saturating_sub(peak)), ..file_system.clone() }
-}
-
-/// Whether about as much space was in use before, and then less. This is the rising edge of a daily or weekly rotation.
-fn has_receded_from(lows: &HourlyLows, file_system: &FileSystem) -> bool {
-    let (used, margin) = (used_bytes(file_system) >> 20, (file_system.bytes / 50) >> 20);
-    let mut since_peak = lows.0.iter().skip_while(|low| **low + margin < used);
-    since_peak.any(|low| *low + 2 * margin < used)
+/// Whether the usage has fallen materially before, and is not far above the level from which it fell. Growth over periods of
+/// this length is then the rising edge of a daily or weekly rotation.
+fn is_rotation(lows: &HourlyLows, hours: usize, file_system: &FileSystem) -> bool {
+    let (used, material) = (used_bytes(file_system) >> 20, (file_system.bytes / 50) >> 20);
+    // The lows of whole days do not show a daily rotation, which therefore does not hide the growth below it.
+    let (hourly, mut peak) = (Vec::from(lows.0.clone()), 0);
+    let lows = hourly.rchunks_exact(if hours < 24 { 1 } else { hours }).rev();
+    lows.filter_map(|period| period.iter().min().copied()).any(|low| {
+        peak = low.max(peak);
+        peak - low > material && used < peak + (peak - low) / 2
+    })
 }

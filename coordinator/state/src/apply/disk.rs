@@ -15,7 +15,7 @@ use crate::state::{DiskHistory, Forecast, HostDisk, HourlyLows, State, StoppedRu
 const HOUR_MS: u64 = 3_600_000;
 /// More than a week for file systems, so that a weekly rotation is in the history.
 const FILE_SYSTEM_HOURS: usize = 192;
-const CONSUMER_HOURS: usize = 72;
+const CONSUMER_HOURS: usize = 96;
 
 muster_model::reasons! {
     "member-stopped-for-disk-space" fn stopped(host: &str, size: Size) =>

@@ -89,15 +89,13 @@ fn disk(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusion
     if policy_of(request.row).affinity == Affinity::Bound {
         return Ok(());
     }
-    // A job must run beside its app's volumes, and may be what frees space in them.
-    if jobs::policy(request.row).is_some()
-        && request.row.parent.as_ref().is_some_and(|parent| {
-            let mut owners = request.state.members.of(&parent.owner);
-            owners.any(|(_, row)| {
-                row.host == *id && row.rendering.as_ref().is_some_and(|it| !it.rendered.volumes.is_empty())
-            })
-        })
-    {
+    // A job must run beside its app's volumes, or migrates for the version that no longer fills the disk.
+    let is_needed_here = |(member, row): (_, &crate::state::Member)| {
+        let has_volumes = row.rendering.as_ref().is_some_and(|it| !it.rendered.volumes.is_empty());
+        row.host == *id && (has_volumes || request.state.disk_stop(member).is_some())
+    };
+    let app = jobs::policy(request.row).and(request.row.parent.as_ref());
+    if app.is_some_and(|app| request.state.members.of(&app.owner).any(is_needed_here)) {
         return Ok(());
     }
     let short = |code: &str| code == DISK_NEARLY_FULL || code == DISK_FULL;
