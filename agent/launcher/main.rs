@@ -13,7 +13,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 use std::{env, fs, process, thread};
 
-use protocol::{ENV_FILE, EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, IDLE, PREFIX, TRIAL};
+use protocol::{ENV_FILE, EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, IDLE, KEEP, PREFIX, TRIAL};
 
 /// An idle container exits after this time without a command, so that none remains if the leader fails before sending one.
 const IDLE_LIMIT: Duration = Duration::from_secs(60);
@@ -21,6 +21,9 @@ const IDLE_LIMIT: Duration = Duration::from_secs(60);
 fn main() -> ExitCode {
     match env::args_os().nth(1).unwrap_or_default().to_str() {
         Some(IDLE) => idle(),
+        Some(KEEP) => loop {
+            thread::park();
+        },
         Some(TRIAL) => trial::run(),
         _ => {
             let (code, message) = launch();

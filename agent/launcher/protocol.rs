@@ -13,6 +13,8 @@ pub const EXIT_NOT_EXECUTABLE: u8 = 126;
 pub const EXIT_NOT_FOUND: u8 = 127;
 /// In place of a program: keep the container running while it has other processes.
 pub const IDLE: &str = "--muster-idle";
+/// In place of a program: sleep until killed.
+pub const KEEP: &str = "--muster-keep";
 /// In place of a program: check the container, and print `CHECK ok` or `CHECK ERROR` for each of [`TRIAL_CHECKS`].
 pub const TRIAL: &str = "--muster-trial";
 /// The checks of a trial.

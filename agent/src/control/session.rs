@@ -214,6 +214,7 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, local: &
                 }
                 shared.images.set_quiet(ack.quiet);
                 shared.images.set_needed(ack.images);
+                shared.images.set_protected(ack.protected_images);
                 link.set_leader_ca(&ack.ca);
                 let fenced =
                     ack.fenced.iter().take(DOWN_ADDRESSES_MAX).filter_map(|address| address.parse().ok());

@@ -134,6 +134,15 @@ async fn receive(shared: Arc<Shared>, member: MemberId, calls: mpsc::Receiver<Ca
             _ = reports.received.insert(member, Received { stamp, has_images: false });
         });
     };
+    let reuses = shared.plans.borrow().as_ref().and_then(|plan| plan.copies.receive.get(&member)?.reuses);
+    if let Some(old) = reuses {
+        let volumes = shared.volumes.clone();
+        match blocking(move || Ok(volumes.reuse(old, member)?)).await {
+            Ok(true) => tracing::info!(%member, old = %old.member, "the old volumes are the standby"),
+            Ok(false) => {}
+            Err(error) => tracing::warn!(%member, %error, "cannot reuse the old volumes as the standby"),
+        }
+    }
     let receiver = Receiver::new(shared.state_dir(), Store::path(shared.volumes.copies(), member));
     receiver.run(calls, owner, report).await;
 }

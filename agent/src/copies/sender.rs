@@ -17,8 +17,8 @@ use rustix::fs::FileType;
 
 use super::capture::{Capture, Reader};
 use super::link::{AtRest, Link};
-use super::rsync;
 use super::source::{Activity, Source};
+use super::{blocking, rsync};
 use crate::container::writers::Writers;
 use crate::shared::{Shared, next_plan};
 use crate::storage::copy::encode::Meter;
@@ -196,6 +196,7 @@ impl Sender {
             (CopyStage::Sealing(seal), _) if self.sealed == Some(seal) => return Ok(Duration::MAX),
             (CopyStage::Sealing(_), _) if !activity.is_stopped() => {}
             (CopyStage::Sealing(seal), _) => {
+                self.begin_seal(seal).await;
                 let (source, scan) = self.scan(&activity, Scope::All).await?;
                 let (shared, member) = (Arc::clone(&self.shared), self.member);
                 let holds =
@@ -217,6 +218,17 @@ impl Sender {
         }
         let until_due = order.schedule.map_or(PAUSE, |_| self.due.saturating_duration_since(Instant::now()));
         Ok(if self.status.caught_up { until_due.clamp(POLL, PAUSE) } else { POLL })
+    }
+
+    /// Without this record the volumes only stay kept data, so a faulty disk must not delay the pass for it.
+    async fn begin_seal(&self, seal: u64) {
+        if self.shared.state().disk.fault().is_some() {
+            return;
+        }
+        let (volumes, member, now) = (self.shared.volumes.clone(), self.member, self.shared.clock.now());
+        if let Err(error) = blocking(move || Ok(volumes.begin_seal(member, seal, now)?)).await {
+            tracing::debug!(%member, %error, "cannot record the last pass");
+        }
     }
 
     fn activity(&self) -> Option<Activity> {

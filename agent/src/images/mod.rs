@@ -4,6 +4,7 @@
 mod build;
 mod fetch;
 mod free_space;
+pub mod keepers;
 mod layers;
 mod manager;
 pub mod queries;

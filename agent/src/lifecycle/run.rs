@@ -116,6 +116,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("links", OnError::Log, links::run(same(), group.clone()));
     group.spawn("dns", OnError::Log, dns::run(same(), record.platform_name.clone(), group.clone()));
     group.spawn("images", OnError::Log, images::run(images, group.clone()));
+    group.spawn("keepers", OnError::Log, images::keepers::run(same(), Arc::clone(&contents), group.clone()));
     group.spawn("pulls", OnError::Shutdown, images::supply::run(same(), contents, group.clone()));
     let context = telemetry::Context {
         shared: same(),

@@ -19,8 +19,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Periods between two rounds while the quarantine is empty, the plan stays the same and no step ends.
 const PERIODS_AT_REST: u32 = 10;
 
-/// By directory. Nothing writes to a directory while it is in the quarantine, so each is measured once.
-type Sizes = BTreeMap<String, u64>;
+/// The bytes and the seal of each directory. Nothing writes to one while it is in the quarantine, so it is examined once.
+type Sizes = BTreeMap<String, (u64, Option<u64>)>;
 
 /// Runs until the group is cancelled. A deletion that is interrupted is completed by the next agent.
 ///
@@ -61,11 +61,12 @@ fn round(shared: &Shared, known: &Sizes) -> Sizes {
     found.sort_by_key(|found| found.volumes.iter().any(|volume| volume.image_path.is_some()));
     found.truncate(QUARANTINED_MAX);
     for directory in &mut found {
-        directory.bytes = known.get(&directory.directory()).copied().unwrap_or_default();
+        (directory.bytes, directory.seal) = known.get(&directory.directory()).copied().unwrap_or_default();
     }
     report(shared, &found);
     for directory in found.iter_mut().filter(|it| !known.contains_key(&it.directory())) {
-        directory.bytes = shared.volumes.measure(directory);
+        (directory.bytes, directory.seal) =
+            (shared.volumes.measure(directory), shared.volumes.seal_of(directory));
     }
     report(shared, &found);
     let unmounted = report_unmounted(shared, known);
@@ -73,8 +74,8 @@ fn round(shared: &Shared, known: &Sizes) -> Sizes {
     let problem = problem.or_else(|| cleared.err());
     let condition = problem.map(|text| Condition { code: "quarantine".to_owned(), text });
     shared.say("quarantine", condition.into_iter().collect());
-    let sizes = found.iter().map(|it| (it.directory(), it.bytes));
-    sizes.chain(unmounted.iter().map(|it| (it.label(), it.bytes))).collect()
+    let sizes = found.iter().map(|it| (it.directory(), (it.bytes, it.seal)));
+    sizes.chain(unmounted.iter().map(|it| (it.label(), (it.bytes, None)))).collect()
 }
 
 fn report_unmounted(shared: &Shared, known: &Sizes) -> Vec<UnmountedVolume> {
@@ -84,7 +85,7 @@ fn report_unmounted(shared: &Shared, known: &Sizes) -> Vec<UnmountedVolume> {
         members.flat_map(|member| shared.volumes.unmounted(member, now)).take(QUARANTINED_MAX).collect();
     for volume in &mut found {
         volume.bytes =
-            known.get(&volume.label()).copied().unwrap_or_else(|| shared.volumes.measure_unmounted(volume));
+            known.get(&volume.label()).map_or_else(|| shared.volumes.measure_unmounted(volume), |it| it.0);
     }
     let mut state = shared.state();
     if state.facts.unmounted != found {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use muster_model::image::{HeldImage, IMAGE_MAX, IMAGE_NAMES_MAX, is_digest, is_image_name};
-use muster_proto::agents::ImageOffer;
+use muster_proto::agents::{ImageOffer, ProtectedImages};
 use tokio::sync::Notify;
 
 use crate::container::image_contents::Contents;
@@ -31,6 +31,7 @@ struct Inner {
     needed: Vec<String>,
     /// When the leader last listed the images that the platform needs.
     listed: Option<Instant>,
+    protected: Option<Vec<String>>,
     /// By local tag: how far a pull is, or why it failed.
     progress: BTreeMap<String, String>,
     /// By local tag of an image to pull: its last progress; absent after a failure.
@@ -46,6 +47,8 @@ pub struct ImageMailbox {
     pub removed: AtomicBool,
     /// Notified when a pinned image may be missing, or may have arrived.
     pub supply_wake: Notify,
+    /// Notified when the images to protect have changed.
+    pub keeper_wake: Notify,
     /// Docker's images by content; unset in an agent without Docker.
     pub contents: OnceLock<Arc<Contents>>,
 }
@@ -147,6 +150,22 @@ impl ImageMailbox {
             inner.needed = images;
             inner.listed = Some(Instant::now());
         }
+    }
+
+    /// Records the images that this host protects from a prune, if the leader has sent them.
+    pub fn set_protected(&self, images: Option<ProtectedImages>) {
+        let Some(ProtectedImages { references }) = images else { return };
+        let mut inner = self.inner();
+        if inner.protected.as_ref() != Some(&references) {
+            inner.protected = Some(references);
+            self.keeper_wake.notify_one();
+        }
+    }
+
+    /// Those images; absent until a leader has sent them.
+    #[must_use]
+    pub fn protected(&self) -> Option<Vec<String>> {
+        self.inner().protected.clone()
     }
 
     /// The leader's latest list.

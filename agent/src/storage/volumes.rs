@@ -4,6 +4,7 @@ mod image_volumes;
 mod inherit;
 mod quarantine;
 pub mod reader;
+mod sealed;
 mod seed;
 mod sharing;
 mod unmounted;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use muster_model::ids::Name;
+use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL};
 use muster_model::reason;
 use muster_model::view::{ExplainView, HealthWord, HostView, Liveness, PlatformView, Scheduling};
 use tokio::time::Instant;
@@ -127,7 +128,7 @@ fn self_reboot_error(name: &Name) -> anyhow::Error {
 
 async fn reboot_host(app: &App, client: &Client, name: &Name, args: &RebootArgs) -> Result<()> {
     let span = Duration::from_millis(args.timeout.0.0);
-    wait_for_health(app, client, name, Instant::now() + span).await?;
+    wait_before_maintenance(app, client, name, Instant::now() + span, &[DISK_FULL]).await?;
     let was = host_state::find(&client.status(WATCH_RETRY).await?, name)?.scheduling;
     host_state::set(client, name, "maintenance", args.accept_outage).await?;
     wait_until_stopped(app, client, name, Instant::now() + span).await?;
@@ -234,6 +235,33 @@ pub(super) async fn wait_for_health(
     name: &Name,
     deadline: Instant,
 ) -> Result<()> {
+    wait_until(app, client, name, deadline, trouble).await
+}
+
+/// The disk conditions that stop the installation of packages and images.
+pub(super) const LOW_DISK: &[&str] = &[DISK_FULL, DISK_NEARLY_FULL];
+
+/// Also waits until the standbys are current, and no host has one of these disk conditions.
+pub(super) async fn wait_before_maintenance(
+    app: &App,
+    client: &Client,
+    name: &Name,
+    deadline: Instant,
+    disks: &[&str],
+) -> Result<()> {
+    let any = |status: &PlatformView| {
+        disk_trouble(status, disks).or_else(|| trouble(status)).or_else(|| standby_trouble(status))
+    };
+    wait_until(app, client, name, deadline, any).await
+}
+
+async fn wait_until(
+    app: &App,
+    client: &Client,
+    name: &Name,
+    deadline: Instant,
+    trouble: impl Fn(&PlatformView) -> Option<String>,
+) -> Result<()> {
     let (mut progress, mut healthy_polls) = (Progress::new(&app.console), 0);
     loop {
         let status = client.status(WATCH_RETRY).await?;
@@ -274,10 +302,40 @@ pub(super) async fn require_healthy(app: &App, client: &Client, hint: &str) -> R
             other => return other,
         },
     };
-    Err(Failure::new(Exit::Refused, format!("nothing was changed: {why}"))
+    Err(unhealthy(&why, hint))
+}
+
+/// Refuses a platform in which a host is low on disk space.
+pub(super) fn require_disk_space(status: &PlatformView) -> Result<()> {
+    disk_trouble(status, LOW_DISK).map_or(Ok(()), |why| Err(unhealthy(&why, "see `muster status`")))
+}
+
+fn unhealthy(why: &str, hint: &str) -> anyhow::Error {
+    Failure::new(Exit::Refused, format!("nothing was changed: {why}"))
         .code("platform-unhealthy")
         .hint(hint)
-        .into())
+        .into()
+}
+
+fn disk_trouble(status: &PlatformView, codes: &[&str]) -> Option<String> {
+    status.hosts.iter().find_map(|host| {
+        let condition = host.conditions.iter().find(|condition| codes.contains(&condition.code.as_str()))?;
+        Some(format!("host {}: {}", host.name, clean(&condition.text)))
+    })
+}
+
+/// The first standby that is incomplete or outdated. One that has long had no host is not awaited, because none fits.
+fn standby_trouble(status: &PlatformView) -> Option<String> {
+    let mut all = status.services.iter().filter(|service| !service.stopped).flat_map(|it| &it.standby);
+    all.find_map(|standby| {
+        let state = match (&standby.host, standby.as_of, standby.stale) {
+            (None, _, true) | (_, Some(_), false) => return None,
+            (_, Some(_), true) => "outdated",
+            (_, None, _) => "not complete",
+        };
+        let problem = standby.problem.as_ref().map(|why| format!(": {}", clean(why))).unwrap_or_default();
+        Some(format!("the standby of {} is {state}{problem}", standby.slot))
+    })
 }
 
 /// The first reason why the platform is not healthy and idle.
@@ -307,6 +365,29 @@ mod tests {
         for elsewhere in ["192.0.2.1", "2001:db8::1", "h1"] {
             assert!(!is_local_address(elsewhere), "{elsewhere}");
         }
+    }
+
+    #[test]
+    fn maintenance_waits_for_standbys_and_disks() {
+        let mut view = sample::platform();
+        for (host, as_of, stale, awaited) in [
+            (Some("h2"), Some(1), false, false),
+            (Some("h2"), Some(1), true, true),
+            (Some("h2"), None, false, true),
+            (None, None, false, true),
+            (None, None, true, false),
+        ] {
+            let standby = serde_json::json!({
+                "slot": "wiki/1".parse::<muster_model::ids::Slot>().unwrap(), "host": host, "as_of": as_of,
+                "stale": stale, "automatic": false, "bytes": 0, "files": 0,
+            });
+            view.services[0].standby = vec![serde_json::from_value(standby).unwrap()];
+            assert_eq!(standby_trouble(&view).is_some(), awaited, "{host:?} {as_of:?} {stale}");
+        }
+        let code = DISK_NEARLY_FULL.to_owned();
+        view.hosts.iter_mut().for_each(|host| host.conditions.clear());
+        view.hosts[0].conditions.push(muster_model::observed::Condition { code, text: String::new() });
+        assert!(require_disk_space(&view).is_err() && disk_trouble(&view, &[DISK_FULL]).is_none());
     }
 
     #[test]

@@ -4,16 +4,18 @@ use std::collections::BTreeSet;
 
 use muster_consensus::Consensus;
 use muster_core::facts::impaired;
-use muster_core::images::retained;
+use muster_core::images::{protected, retained};
 use muster_core::state::State;
 use muster_model::ca::mark;
 use muster_model::ids::HostId;
-use muster_proto::agents::{Ack, DownHost, to_agent};
+use muster_proto::agents::{Ack, DownHost, ProtectedImages, to_agent};
 
 use crate::cluster::group;
 
 /// Heartbeats between two lists of images to retain: ten seconds.
 const IMAGES_EVERY: u64 = 20;
+/// Heartbeats between two lists of images to protect: two seconds.
+const PROTECTED_EVERY: u64 = 4;
 /// The most images in one list.
 const IMAGES_MAX: usize = 1_000;
 
@@ -28,6 +30,8 @@ pub fn ack(consensus: &Consensus, state: &State, host: &HostId, sequence: u64) -
         ca: state.ca.as_ref().map(|ca| mark(&ca.bundle())).unwrap_or_default(),
         quiet: state.operations.values().all(|operation| operation.outcome.is_some()),
         images: if sequence % IMAGES_EVERY == 1 { complete_or_empty(retained(state)) } else { Vec::new() },
+        protected_images: (sequence % PROTECTED_EVERY == 1)
+            .then(|| ProtectedImages { references: Vec::from_iter(protected(state, host)) }),
     })
 }
 

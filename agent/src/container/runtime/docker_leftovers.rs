@@ -34,7 +34,8 @@ impl Leftovers {
         let docker = within(DEADLINE, docker.negotiate_version()).await?;
         let filters = HashMap::from([("label".to_owned(), vec![LABEL_PLATFORM.to_owned()])]);
         let options = ListContainersOptions { all: true, filters: Some(filters), ..Default::default() };
-        let listed = within(DEADLINE, docker.list_containers(Some(options))).await?;
+        let mut listed = within(DEADLINE, docker.list_containers(Some(options))).await?;
+        listed.extend(super::docker_keepers::list(&docker).await?);
         let named = listed.into_iter().filter_map(|container| {
             let name = container.names.unwrap_or_default().into_iter().next().unwrap_or_default();
             Some((container.id?, name.trim_start_matches('/').to_owned()))

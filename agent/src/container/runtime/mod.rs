@@ -8,6 +8,7 @@ mod docker_errors;
 pub mod docker_facts;
 mod docker_images;
 mod docker_journal;
+pub mod docker_keepers;
 mod docker_layers;
 pub mod docker_leftovers;
 mod docker_logs;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::plan::{CopyProblem, CopyStamp};
+use muster_model::time::Timestamp;
 use muster_runtime::state_dir::{self, PRIVATE};
 use rustix::fs::{FileType, OFlags, Stat, syncfs};
 use serde::{Deserialize, Serialize};
@@ -88,7 +89,30 @@ impl Store {
         if let Some(commit) = store.read(COMMIT)? {
             store.apply(&commit)?;
         }
+        // It would otherwise count for the empty tree that the next transfer creates.
+        if path.join(STAMP).exists() && !store.trees().join(CURRENT).try_exists()? {
+            fs::remove_file(path.join(STAMP))?;
+            store.lock.sync_all()?;
+        }
         Ok(store)
+    }
+
+    /// Makes a member's directory, which shows the instant `taken`, the current copy. Returns false if there is one.
+    ///
+    /// # Errors
+    /// The file system returns an error.
+    pub fn adopt(&self, directory: &Path, taken: Timestamp) -> io::Result<bool> {
+        if self.stamp()?.is_some() {
+            return Ok(false);
+        }
+        let current = self.trees().join(CURRENT);
+        remove(&current)?;
+        // That removal, and the writes that the member did not sync, must be durable before the stamp is.
+        syncfs(&self.lock)?;
+        // A stamp counts only with its tree, so the rename is the one step that takes effect.
+        self.write(STAMP, &CopyStamp { taken, seal: None })?;
+        fs::rename(directory, current)?;
+        File::open(self.trees())?.sync_all().map(|()| true)
     }
 
     /// The part that rsync may write to.

@@ -32,7 +32,7 @@ impl Volumes {
                 image_path: read_origin(&directory).map(|it| it.path),
             };
             let volumes = all.into_iter().take(KEPT_VOLUMES_MAX).map(volume).collect();
-            let found = Quarantined { member, since, slot, foreign, bytes: 0, volumes };
+            let found = Quarantined { member, since, slot, foreign, bytes: 0, volumes, seal: None };
             (name.to_str() == Some(&found.directory())).then_some(found)
         };
         let mut all: Vec<Quarantined> =

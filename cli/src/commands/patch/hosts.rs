@@ -66,7 +66,8 @@ impl Patch<'_> {
         if !simulate(machine).await?.unfinished {
             apt(machine, "download", "download packages").await?;
         }
-        self.wait_until_healthy(name).await?;
+        let deadline = Instant::now() + self.timeout;
+        maintenance::wait_before_maintenance(self.app, client, name, deadline, maintenance::LOW_DISK).await?;
         let was = host_state::find(&client.status(WATCH_RETRY).await?, name)?.scheduling;
         self.in_maintenance.set(Some((name.clone(), was)));
         match host_state::set(client, name, "maintenance", self.args.accept_outage).await {

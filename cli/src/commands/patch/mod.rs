@@ -51,6 +51,7 @@ impl Patch<'_> {
         let Self { app, args, client, .. } = self;
         super::upgrade::require_done(client).await?;
         if !args.check {
+            maintenance::require_disk_space(&client.status(CALL_RETRY).await?)?;
             maintenance::require_healthy(app, client, "see `muster status`").await?;
         }
         let view = client.status(CALL_RETRY).await?;

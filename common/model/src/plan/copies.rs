@@ -95,6 +95,20 @@ pub struct ReceiveOrder {
     /// The original may be lost, so the copy is quarantined when this order ends.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_be_last: bool,
+    /// What the host turns into the copy, unless it has one. Only in state format 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reuses: Option<SealedDirectory>,
+}
+
+/// A directory in the receiver's quarantine from which a member's volumes were moved (ADR 60).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SealedDirectory {
+    /// [`super::Quarantined::member`].
+    pub member: MemberId,
+    /// [`super::Quarantined::since`].
+    pub since: Timestamp,
+    /// [`super::Quarantined::seal`].
+    pub seal: u64,
 }
 
 /// The kernel passes the traffic of these addresses only while another host renews the lease.

@@ -32,6 +32,10 @@ pub struct Quarantined {
     /// The volumes in the directory. Only in state format 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<KeptVolume>,
+    /// The number of the last pass that has read all of the directory, if nothing has changed since. It is reported together
+    /// with `bytes`. Only in state format 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seal: Option<u64>,
 }
 
 /// One volume in a directory of the quarantine.
@@ -91,7 +95,7 @@ impl Quarantined {
     }
 }
 
-/// An operator's request to delete from the quarantine.
+/// A request to delete from the quarantine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Purge {
     pub member: MemberId,

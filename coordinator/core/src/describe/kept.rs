@@ -207,7 +207,10 @@ fn of_leftover(state: &State, id: &HostId, host: &Host, found: &Quarantined) -> 
         restorable: app.is_some() && is_upgraded(state, host),
         slots: Vec::from_iter(found.slot.clone()),
         volumes: found.volumes.iter().map(|volume| volume.name.clone()).collect(),
-        note: takeover.map(|row| format!("writes left behind {}", span(row))).or(of_image),
+        note: takeover.map(|row| format!("writes left behind {}", span(row))).or(of_image).or_else(|| {
+            let slot = &crate::facts::superseded::successor(state, id, found)?.slot;
+            Some(format!("moved to {slot}; deleted automatically"))
+        }),
     }
 }
 

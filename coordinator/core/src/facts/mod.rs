@@ -28,6 +28,7 @@ pub mod served;
 pub mod settings;
 pub mod soak;
 pub mod standby;
+pub mod superseded;
 pub mod survivability;
 pub mod upgrade;
 

@@ -6,6 +6,7 @@ pub mod backups;
 mod copies;
 pub mod holders;
 pub(crate) mod pinning;
+mod protected;
 mod pulled;
 mod retained;
 mod survey;
@@ -19,6 +20,7 @@ use muster_model::spec::ImageSettings;
 
 pub use copies::{CopyOrder, copies};
 pub use pinning::{Adoption, adopt, is_lost};
+pub use protected::protected;
 pub use pulled::unrecorded_pulls;
 pub use retained::retained;
 pub use survey::{Origin, Survey};

@@ -448,3 +448,25 @@ fn a_volume_of_the_image_that_the_spec_does_not_mount_is_named() {
         "{plan:?}"
     );
 }
+
+#[test]
+fn one_host_protects_the_current_and_the_previous_local_content() {
+    let mut world = running_web(3);
+    pin_all(&mut world, &local('a'));
+    for content in [local('b'), pulled('c')] {
+        world.must(apply_pinned(web(), "web", APP, content));
+        world.run_for(Millis::seconds(60));
+    }
+    let digits = ['a', 'b'].map(|digit| muster_model::image::pin::tag_digits(&id(digit)));
+    for host in [1, 2] {
+        world.report(host, |facts| facts.fingerprints = Some(digits.to_vec()));
+    }
+    let all = |world: &World| {
+        let of = |host| protected(&world.state, &host_id(host)).into_iter().map(move |tag| (host, tag));
+        Vec::from_iter((1..=3).flat_map(of))
+    };
+    let (first, tag) = (all(&world)[0].0, local('b').local_tag(APP).unwrap());
+    assert_eq!(all(&world), [(first, tag.clone())]);
+    world.down(first);
+    assert_eq!(all(&world), [(3 - first, tag)]);
+}

@@ -8,6 +8,7 @@ use muster_model::plan::{COPY_PORT, Copies, CopyStage, Grant, Lease, ReceiveOrde
 
 use crate::facts::copies::users;
 use crate::facts::standby::{schedule, sends_patches, takes_patches};
+use crate::facts::superseded;
 use crate::images;
 use crate::kind::parts::known_name;
 use crate::state::{Member, Phase, State, VolumeCopy};
@@ -66,7 +67,8 @@ fn add_transfer<'a>(
         .send
         .insert(id, SendOrder { to, stage: copy.ordered_stage(), schedule, patches });
     let images = images::of_copy(state, id, member);
-    let order = ReceiveOrder { from: Some(from), images, ..ReceiveOrder::default() };
+    let reuses = superseded::reused(state, member);
+    let order = ReceiveOrder { from: Some(from), images, reuses, ..ReceiveOrder::default() };
     all.entry(&copy.host).or_default().receive.insert(id, order);
     Some(())
 }

@@ -25,7 +25,7 @@ pub use hosts::publish::publish;
 pub use hosts::queue::waiting as queued_moves;
 pub use hosts::removal::{Release, release as release_host};
 pub use jobs::{launch_blocker, one_off, rehearsal, run_refusal};
-pub use members::dependencies::awaited_prerequisite;
+pub use members::dependencies::{awaited_prerequisite, due_jobs};
 pub use members::expand::kept_image;
 pub use members::retire::surplus_status;
 pub use members::start::may_start;

@@ -61,6 +61,8 @@ pub fn begin(state: &mut State, beginning: &Beginning, lost: &BTreeSet<HostId>) 
     for member in state.members.values_mut().filter(|member| member.last_start.is_some()) {
         (member.inherits, member.restores) = (None, None);
     }
+    // A successor may have lost its volumes since.
+    state.members.values_mut().for_each(|member| member.superseded.clear());
     let reason = super::reason::control_plane_recovered(&beginning.how, beginning.incarnation);
     record(state, meta, "root on a coordinator", "platform", &reason);
     true

@@ -1,4 +1,4 @@
-//! The parts of a plan that concern applications: relaxed protection, secrets and shared volumes.
+//! The parts of a plan that concern applications: relaxed protection, secrets, shared volumes and jobs.
 
 use std::collections::BTreeSet;
 
@@ -43,6 +43,7 @@ pub fn review(state: &State, after: &State, (spec, places): (&PlatformSpec, &Pla
         old_agents(after, name, places, view);
     }
     secrets(state, spec, view);
+    super::job_fit::review(state, after, places, view);
 }
 
 fn secrets(state: &State, spec: &PlatformSpec, view: &mut PlanView) {

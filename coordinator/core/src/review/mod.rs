@@ -8,6 +8,7 @@ mod drill_review;
 pub mod dry_run;
 pub mod host_removal;
 pub mod image_review;
+pub mod job_fit;
 pub mod kept_directory;
 pub mod major_upgrade;
 pub mod platform_export;

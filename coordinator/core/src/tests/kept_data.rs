@@ -55,7 +55,7 @@ impl World {
         self.rounds(4);
     }
 
-    pub(super) fn report(&mut self, number: usize, change: impl FnOnce(&mut HostFacts)) {
+    pub(crate) fn report(&mut self, number: usize, change: impl FnOnce(&mut HostFacts)) {
         let row = self.state.hosts[&host_id(number)].clone();
         let mut facts = (*row.facts).clone();
         change(&mut facts);
@@ -79,6 +79,7 @@ impl World {
             foreign: false,
             bytes: 1,
             volumes,
+            seal: None,
         };
         self.report(number, |facts| facts.quarantine.push(found));
         format!("vps-{number}/{member}-7")

@@ -85,6 +85,7 @@ impl World {
                 foreign: false,
                 bytes: 100,
                 volumes: Vec::new(),
+                seal: None,
             };
             let quarantine = members.chain(leftover.filter(|_| host == host_id(1))).map(entry).collect();
             let facts = Arc::new(HostFacts { quarantine, ..(*row.facts).clone() });

@@ -73,6 +73,7 @@ fn limit_kept_data(report: &mut Report, state: &State) {
     report.facts.unmounted.truncate(if is_stored { QUARANTINED_MAX } else { 0 });
     for found in &mut report.facts.quarantine {
         found.volumes.truncate(if is_stored { KEPT_VOLUMES_MAX } else { 0 });
+        found.seal.take_if(|_| state.format < muster_core::state::format::FORMAT_6);
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use muster_core::images::Survey;
 use muster_core::model::rollback::Scope;
 use muster_core::reconcile::rollback_refusal;
-use muster_core::review::revisions;
+use muster_core::review::{job_fit, revisions};
 use muster_core::state::command::CommandKind;
 use muster_core::state::format::{FORMAT_4, FORMAT_5};
 use muster_core::state::{OperationKind, Service, State};
@@ -60,13 +60,11 @@ impl Controls {
             pins.insert(app.clone(), Pin { content: pushed(&found, &image)?, image: image.name });
             commits.extend((!image.commit.is_empty()).then_some((app, image.commit)));
         }
-        let reply = self
-            .propose(
-                permit.identity.to_string(),
-                request.caller,
-                CommandKind::Deploy { pins, commits, began },
-            )
-            .await?;
+        let deploy = CommandKind::Deploy { pins, commits, began };
+        if let Some(why) = job_fit::deploy_refusal(&state, &deploy, self.now(&state)) {
+            return Err(errors::refused_as("job-does-not-fit", why));
+        }
+        let reply = self.propose(permit.identity.to_string(), request.caller, deploy).await?;
         self.wake_updates(&state).await;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
     }

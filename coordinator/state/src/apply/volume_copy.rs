@@ -7,8 +7,11 @@ use muster_model::time::{Millis, Timestamp};
 use super::acts::member;
 use super::{Refusal, event, unknown};
 use crate::state::command::LogMeta;
-use crate::state::format::FORMAT_5;
-use crate::state::{State, VolumeCopy};
+use crate::state::format::{FORMAT_5, FORMAT_6};
+use crate::state::{Member, State, Superseded, VolumeCopy};
+
+/// The most moves that a member remembers. What an earlier one has left stays kept data.
+const SUPERSEDED_MAX: usize = 16;
 
 muster_model::reasons! {
     "volume-copy-started" fn started(host: &str) => "copying its volumes to host {host}";
@@ -17,7 +20,7 @@ muster_model::reasons! {
     "volume-failover-undone" fn undone(host: &str) =>
         "host {host} returned before the standby had served; continuing there with the original volumes";
     "volume-moved" fn moved(from: &str) =>
-        "its volumes have moved; the originals stay on host {from} (see `muster data ls`)";
+        "its volumes have moved from host {from}";
     "volume-failover" fn failed_over(age: Millis, from: &str) =>
         "starting from its standby copy, which is {age} old; later changes stay on host {from} (see `muster data ls`)";
 }
@@ -65,12 +68,23 @@ pub fn take_over(
     };
     let is_incomplete = old.copy.as_ref().is_some_and(|copy| !copy.is_sealed());
     let origin = (is_incomplete && state.format >= FORMAT_5).then(|| old.host.clone());
+    let superseded = superseded(from, old, meta.at).filter(|_| state.format >= FORMAT_6);
     let new = member(state, name, id)?;
     (new.inherits, new.resumes, new.origin) = (Some(from), revision, origin);
+    new.superseded = superseded.unwrap_or_default();
     let about = new.slot.to_string();
     event(state, meta, &about, &note);
     super::left_behind::record(state, from, meta);
     Ok(())
+}
+
+/// What the successor of a member supersedes. After a failover, even with a last pass, that is nothing.
+fn superseded(member: MemberId, old: &Member, at: Timestamp) -> Option<Vec<Superseded>> {
+    let CopyStage::Sealing(seal) = old.copy.as_ref().filter(|copy| copy.is_sealed())?.stage else {
+        return None;
+    };
+    let earlier = old.superseded.iter().skip((old.superseded.len() + 1).saturating_sub(SUPERSEDED_MAX));
+    Some(earlier.cloned().chain([Superseded { member, host: old.host.clone(), seal, at }]).collect())
 }
 
 pub fn use_original(

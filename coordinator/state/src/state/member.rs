@@ -162,6 +162,9 @@ pub struct Member {
     /// The copy of its volumes on another host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<Box<super::VolumeCopy>>,
+    /// The earlier volumes whose writes it has without exception, oldest first. Only in state format 6.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub superseded: Vec<super::Superseded>,
     /// Its last observed status during the current run of its host's agent; `None` if unknown.
     pub observed: Option<Observed>,
     /// While its host is down, or from state format 4 on while it does not respond: the last observation, if that showed a
@@ -209,6 +212,7 @@ impl Member {
             resumes: None,
             origin: None,
             copy: None,
+            superseded: Vec::new(),
             observed: None,
             last_primary: None,
             observed_at: at,

@@ -82,7 +82,7 @@ pub use service::{
 pub use statements::{CleanupChange, StatementCleanup};
 pub use swap::{Addition, INCOMPLETE_DATA, RestoreSpec, Staged, SwapChange, SwapStep};
 pub use upgrade::{REHEARSAL, Rehearsal, UPGRADE_IMAGE, UpgradeSpec, UpgradeStep};
-pub use volume_copy::{CopyLease, LastPass, VolumeCopy};
+pub use volume_copy::{CopyLease, LastPass, Superseded, VolumeCopy};
 
 /// The number of recent events that are kept.
 pub const EVENTS_KEPT: usize = 2_000;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use muster_model::ids::HostId;
+use muster_model::ids::{HostId, MemberId};
 use muster_model::plan::{CopyStage, Received, Sent};
 use muster_model::time::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ pub struct VolumeCopy {
     /// In [`CopyStage::Fencing`], if the member's host can still be reached. Only in state format 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_pass: Option<LastPass>,
-    /// The copy on the previous host, which is kept until this one is complete. Only in state format 5.
+    /// The copy on the previous host, which is kept until this one is complete and that host can delete it. Only in state format 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Box<Self>>,
 }
@@ -89,4 +89,17 @@ pub struct CopyLease {
     pub enforced: bool,
     /// The grantors that have confirmed its expiry.
     pub expired: BTreeSet<HostId>,
+}
+
+/// The volumes that a planned move left on the old host, after a sealed pass had copied them (ADR 60).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Superseded {
+    /// The member that they belonged to.
+    pub member: MemberId,
+    /// Its host.
+    pub host: HostId,
+    /// See [`CopyStage::Sealing`].
+    pub seal: u64,
+    /// When its successor was placed.
+    pub at: Timestamp,
 }

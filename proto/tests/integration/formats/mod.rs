@@ -8,6 +8,7 @@ mod control;
 mod deploys;
 mod example;
 mod identity;
+mod images;
 mod kept;
 mod layers;
 mod monitoring;
@@ -43,13 +44,14 @@ struct StoredMessage {
 
 /// The examples of each package, oldest format first. A later format has only the messages that changed. In the examples of
 /// earlier formats, new fields have their defaults.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 13] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 14] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("builds", vec![builds::first()]),
         ("control", vec![control::first(), control::second(), control::third()]),
         ("deploys", vec![deploys::first(), deploys::second()]),
         ("identity", vec![identity::first(), identity::second()]),
+        ("images", vec![images::first()]),
         ("kept", vec![kept::first()]),
         ("layers", vec![layers::first(), layers::second()]),
         ("monitoring", vec![monitoring::first()]),

@@ -14,7 +14,8 @@ use crate::host::{FakeHost, Volume};
 pub type Quarantine = BTreeMap<MemberId, Volume>;
 
 fn entry(member: MemberId) -> Quarantined {
-    Quarantined { member, since: Timestamp(0), slot: None, foreign: false, bytes: 0, volumes: Vec::new() }
+    let (since, volumes) = (Timestamp(0), Vec::new());
+    Quarantined { member, since, slot: None, foreign: false, bytes: 1, volumes, seal: None }
 }
 
 impl FakeHost {
@@ -60,6 +61,10 @@ impl FakeHost {
 
     /// What the agent reports about the quarantine.
     pub(crate) fn quarantined(&self) -> Vec<Quarantined> {
-        self.quarantine.iter().flat_map(BTreeMap::keys).copied().map(entry).collect()
+        let sealed = |(member, volume): (&MemberId, &Volume)| Quarantined {
+            seal: self.copies.as_ref().and_then(|copies| copies.sealed(*member, volume)?.seal),
+            ..entry(*member)
+        };
+        self.quarantine.iter().flatten().map(sealed).collect()
     }
 }

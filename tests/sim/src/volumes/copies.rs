@@ -25,11 +25,20 @@ pub struct Copies {
     /// The kernel's leases: their grantors, and when they expire.
     kernel: BTreeMap<MemberId, (Vec<Ipv4Addr>, u64)>,
     stored: BTreeMap<MemberId, (CopyStamp, Volume)>,
+    /// The last passes that it has started, each with the volume's position. An agent of 0.4 records none.
+    pub(super) seals: Option<BTreeMap<MemberId, (CopyStamp, u64)>>,
 }
 
 impl Copies {
     pub(super) fn new(is_guarded: bool) -> Self {
-        Self { is_unguarded: !is_guarded, ..Self::default() }
+        Self { is_unguarded: !is_guarded, seals: Some(BTreeMap::new()), ..Self::default() }
+    }
+
+    /// The stamp of a member's last pass, if its volume has not changed since.
+    #[must_use]
+    pub fn sealed(&self, member: MemberId, volume: &Volume) -> Option<CopyStamp> {
+        let (stamp, position) = self.seals.as_ref()?.get(&member)?;
+        (*position == volume.position).then_some(*stamp)
     }
 
     /// Whether the kernel drops a member's traffic.
@@ -95,10 +104,11 @@ pub(super) fn tick(world: &mut World, at: usize) -> Option<()> {
     own.reports.enforced = own.holder.enforced(clock);
     own.reports.expired = own.grantor.expired(&plan.copies.grants, clock);
     let sent = plan.copies.send.iter().map(|(id, order)| {
-        let caught_up = send(world, at, *id, order).is_some() && order.stage == CopyStage::Moving;
+        let caught_up = send(world, at, &mut own, *id, order).is_some() && order.stage == CopyStage::Moving;
         (*id, Sent { to: Some(order.to), caught_up, ..Sent::default() })
     });
-    own.reports.sent = sent.collect();
+    let sent = sent.collect();
+    own.reports.sent = sent;
     world.hosts[at].copies = Some(own);
     Some(())
 }
@@ -111,6 +121,14 @@ fn receive(host: &mut FakeHost, own: &mut Copies, plan: &HostPlan) {
             host.agent.note_volumes(member.member);
         }
     }
+    for (id, old) in plan.copies.receive.iter().filter_map(|(id, order)| Some((*id, order.reuses?))) {
+        let stamp = host.quarantine.as_ref().and_then(|all| own.sealed(old.member, all.get(&old.member)?));
+        if let Some(stamp) = stamp.filter(|it| it.seal == Some(old.seal) && !own.stored.contains_key(&id))
+            && let Some(volume) = host.quarantine.as_mut().and_then(|all| all.remove(&old.member))
+        {
+            own.stored.insert(id, (CopyStamp { seal: None, ..stamp }, volume));
+        }
+    }
     let orders = plan.copies.receive.iter().filter(|(_, order)| order.from.is_some());
     own.reports.received = orders
         .map(|(id, _)| (*id, Received { stamp: own.stored.get(id).map(|it| it.0), has_images: true }))
@@ -118,12 +136,17 @@ fn receive(host: &mut FakeHost, own: &mut Copies, plan: &HostPlan) {
 }
 
 /// `None` if the receiver cannot take the volume.
-fn send(world: &mut World, at: usize, id: MemberId, order: &SendOrder) -> Option<()> {
+fn send(world: &mut World, at: usize, own: &mut Copies, id: MemberId, order: &SendOrder) -> Option<()> {
     let (now, host, to) = (world.now, &world.hosts[at], reachable(world, at, order.to)?);
     let volume = host.volumes.get(&id).filter(|_| !host.disk_stall.contains(&now))?.clone();
     let is_stopped = host.agent.member(id)?.run != Run::Running
         && !host.agent.busy.contains(&id)
         && host.containers.get(&id).is_none_or(|it| !it.seen.running());
+    if let (CopyStage::Sealing(seal), true, Some(seals)) = (order.stage, is_stopped, &mut own.seals)
+        && seals.get(&id).is_none_or(|(stamp, _)| stamp.seal != Some(seal))
+    {
+        seals.insert(id, (CopyStamp { taken: host.stamp(now), seal: Some(seal) }, volume.position));
+    }
     world.hosts[to].agent.plan()?.copies.receive.get(&id).filter(|it| it.from == address(host))?;
     let (taken, stored) = (world.hosts[to].stamp(now), &mut world.hosts[to].copies.as_mut()?.stored);
     let last = stored.get(&id).map(|it| it.0);

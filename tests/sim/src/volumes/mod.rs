@@ -2,10 +2,12 @@
 //!
 //! A client writes to every member that its own host does not cut off, and to a standby once it is known to be ready.
 //! No member may serve after its successor, a move
-//! may lose no write, and a failover none older than `max_loss`. At the end, the app fills its disk.
+//! may lose no write, and a failover none older than `max_loss`. Kept data disappears only after a move whose successor has
+//! served, and moves leave none behind. At the end, the app fills its disk.
 
 mod copies;
 mod full_disk;
+mod kept;
 pub mod shared;
 
 use std::collections::BTreeSet;
@@ -43,6 +45,10 @@ struct Run {
     lost: usize,
     /// The members that were replaced by a failover.
     fenced: BTreeSet<MemberId>,
+    /// Those that were replaced by a planned move.
+    moved: BTreeSet<MemberId>,
+    /// The quarantined directories at the last tick, each with the index of its host.
+    kept: BTreeSet<(usize, MemberId)>,
 }
 
 /// Runs one seed.
@@ -56,6 +62,9 @@ pub fn run(seed: u64, is_guarded: bool) -> Result<RunStats, Failure> {
         app["standby"] = json!({ "every": "10s", "failover": "automatic", "max_loss": "30s" });
     }
     let mut run = Run::new(seed, 3 + (seed % 2) as usize, is_guarded, &json!({ APP: app }));
+    if let Some(copies) = run.world.hosts[0].copies.as_mut().filter(|_| seed % 7 == 6) {
+        copies.seals = None;
+    }
     let result = run.play(has_standby);
     outcome(&run.world, result)
 }
@@ -77,6 +86,8 @@ impl Run {
             max_loss: MAX_LOSS,
             lost: 0,
             fenced: BTreeSet::new(),
+            moved: BTreeSet::new(),
+            kept: BTreeSet::new(),
         }
     }
 
@@ -93,9 +104,11 @@ impl Run {
             }
         }
         let repaired = self.repair()?;
+        let moved = self.place().zip(self.serving).ok_or("the app has no member")?;
         self.request_move();
         self.await_successor("a move")?;
         self.repair()?;
+        self.check_leftovers(moved, has_standby)?;
         if has_standby {
             let (at, until) = (self.place().ok_or("the app has no member")?, self.world.now + OUTAGE);
             match self.world.rng.chance(500) {
@@ -156,9 +169,13 @@ impl Run {
         self.world.tick()?;
         let now = self.world.now;
         let retired = self.world.state.members.iter().filter(|(_, row)| !row.is_planned());
-        let fenced =
-            retired.filter(|(_, row)| row.copy.as_ref().is_some_and(|it| it.stage == CopyStage::Fencing));
-        self.fenced.extend(fenced.map(|(id, _)| *id));
+        for (id, row) in retired {
+            match row.copy.as_ref().map(|copy| copy.stage) {
+                Some(CopyStage::Fencing) => _ = self.fenced.insert(*id),
+                Some(CopyStage::Sealing(_)) => _ = self.moved.insert(*id),
+                _ => {}
+            }
+        }
         for at in 0..self.world.hosts.len() {
             if self.world.hosts[at].awake(now) {
                 copies::tick(&mut self.world, at);
@@ -190,7 +207,7 @@ impl Run {
                 self.writes.push(now);
             }
         }
-        Ok(())
+        self.check_kept_data()
     }
 
     fn await_successor(&mut self, after: &str) -> Result<(), String> {

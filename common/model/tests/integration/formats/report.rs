@@ -128,6 +128,7 @@ pub fn with_pins() -> Report {
         foreign: false,
         bytes: 4_096,
         volumes: Vec::new(),
+        seal: None,
     }];
     let why = Refusal::ImageMissing { image: "shop:1".to_owned(), detail: "pulling, 40 %".to_owned() };
     let refusals = [

@@ -3,6 +3,7 @@
 //! It runs beside operations, so that none of them can delay a failover.
 
 mod last_pass;
+mod old_volumes;
 pub(super) mod operation;
 mod original;
 mod reason;
@@ -12,7 +13,7 @@ use std::collections::BTreeSet;
 
 use muster_model::ids::{HostId, Name};
 use muster_model::plan::CopyStage;
-use muster_model::time::Timestamp;
+use muster_model::time::{Millis, Timestamp};
 
 use crate::facts::copies::{Group, is_owner, is_usable};
 use crate::facts::{fences, holds, impaired, mass_failure_hold, policy_of};
@@ -22,6 +23,8 @@ use crate::state::{CopyLease, Member, OperationKind, State, VolumeCopy};
 
 /// With two, a member keeps its lease when any one other host fails.
 const GRANTORS: usize = 2;
+/// The time in which an agent that has returned learns that the original of a copy exists.
+const INFORMED_AFTER: Millis = Millis::seconds(15);
 
 /// At most one command per group.
 pub fn copies(state: &State, now: Timestamp) -> Vec<Command> {
@@ -47,6 +50,7 @@ pub fn copies(state: &State, now: Timestamp) -> Vec<Command> {
             );
         }
     }
+    commands.extend(old_volumes::discards(state, now));
     commands
 }
 
@@ -80,7 +84,8 @@ fn next(state: &State, group: &Group<'_>, now: Timestamp, has_placed: &mut bool)
         let (host, before) = (target?, row.copy.as_deref());
         let mut copy = match before {
             Some(copy) if copy.host == *host => {
-                let previous = copy.previous.clone().filter(|_| !is_complete || group.is_unavailable());
+                let is_needed = !is_complete || group.is_unavailable();
+                let previous = copy.previous.clone().filter(|it| is_needed || !can_delete(state, it, now));
                 VolumeCopy { stage, previous, ..copy.clone() }
             }
             Some(copy) if state.format >= FORMAT_5 => redirect(copy.clone(), host, is_complete, now),
@@ -90,6 +95,13 @@ fn next(state: &State, group: &Group<'_>, now: Timestamp, has_placed: &mut bool)
         let pass = copy.last_pass.or_else(|| last_pass::order(state, group, now));
         copy.last_pass = pass.filter(|_| copy.stage == CopyStage::Fencing);
         Some(VolumeCopy { lease: lease(state, group, before, &copy), ..copy })
+    })
+}
+
+/// Whether a copy's host would delete it if it left the plan now. An agent that was away quarantines it instead.
+fn can_delete(state: &State, copy: &VolumeCopy, now: Timestamp) -> bool {
+    state.hosts.get(&copy.host).is_none_or(|host| {
+        host.is_up() && !host.is_in_maintenance() && now.since(host.since) >= INFORMED_AFTER
     })
 }
 

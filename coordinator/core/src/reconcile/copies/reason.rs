@@ -8,6 +8,8 @@ use muster_model::plan::{CopyProblem, CopyProgress};
 muster_model::reasons! {
     "volume-no-host" fn no_host() => "no other open host that `place` allows can take its volumes";
     "volume-host-unfit" fn does_not_fit(error: impl Display) => "its volumes cannot move: {error}";
+    "volume-awaits-reuse" fn awaiting_old_volumes(host: &Name) =>
+        "its old volumes on host {host} become the standby once it is ready";
     "volume-copying" fn copying(member: &Slot, host: &str) => "copying the volumes of {member} to {host} while it runs";
     "volume-copy-progress" fn progress(member: &Slot, host: &str, sent: &CopyProgress) =>
         "copying the volumes of {member} to {host} while it runs: {sent}";

@@ -6,7 +6,7 @@ use muster_model::reason::Reason;
 use muster_model::time::Timestamp;
 use muster_model::view::Scheduling;
 
-use super::reason;
+use super::{old_volumes, reason};
 use crate::facts::copies::{Group, expected_on, is_usable};
 use crate::kind::REPLACE_DATA_AFTER;
 use crate::placement::scheduler::not_allowed;
@@ -23,7 +23,7 @@ const TRIALS_MAX: usize = 16;
 /// There is none.
 pub fn target<'a>(state: &'a State, group: &Group<'a>, now: Timestamp) -> Result<&'a HostId, Reason> {
     let Some((present, host)) = group.target().and_then(|id| state.hosts.get_key_value(id)) else {
-        return choose(state, group);
+        return old_volumes::standby_host(state, group, now).unwrap_or_else(|| choose(state, group));
     };
     let is_available = match group.replacements().next() {
         Some(_) => host.is_up() && !host.is_in_maintenance(),
@@ -42,7 +42,7 @@ pub fn target<'a>(state: &'a State, group: &Group<'a>, now: Timestamp) -> Result
     Ok(choose(state, group).unwrap_or(present))
 }
 
-fn is_allowed(state: &State, group: &Group<'_>, host: &Host) -> bool {
+pub(super) fn is_allowed(state: &State, group: &Group<'_>, host: &Host) -> bool {
     let mut services =
         group.members.iter().filter_map(|(_, row)| state.services.get(state.root(&row.slot.service)));
     services.all(|service| not_allowed(&service.spec.place, host).is_none())

@@ -240,6 +240,9 @@ pub fn host_build(platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
     let (first, last) = (hosts.first().context("no host")?, hosts.last().context("no host")?);
     let remove = |host: &Host| {
+        let keepers =
+            host.docker(&["ps", "-aq", "--filter", &format!("label=muster.keeps={WRITER}")], SOON)?;
+        keepers.lines().try_for_each(|id| host.docker(&["rm", "--force", id], SOON).map(drop))?;
         let ids = host.docker(&["images", "--quiet", "--filter", "reference=*/writer"], SOON)?;
         ids.lines()
             .collect::<BTreeSet<_>>()

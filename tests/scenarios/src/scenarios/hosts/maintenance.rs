@@ -120,7 +120,7 @@ fn maintenance(platform: &Platform) -> Result<Value> {
     let begin = Instant::now();
     platform.cli.run(&["--yes", "host", "maintenance", host.name()])?;
     let rests = begin.elapsed().as_secs_f64();
-    let running = exec(host, &["docker", "ps", "-q"])?;
+    let running = exec(host, &["docker", "ps", "-q", "--filter", "label=muster.platform"])?;
     ensure!(running.trim().is_empty(), "containers run on {}: {running}", host.name());
     let refused = platform.cli.output(&["--yes", "host", "maintenance", other.name()])?;
     ensure!(refused.status.code() == Some(3), "a second host was taken: {}", refused.status);

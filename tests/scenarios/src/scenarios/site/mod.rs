@@ -56,7 +56,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "standby-upkeep",
-        what: "freezes leave an app ready; maintenance moves it; a move sends no holes; a lost host with a full disk costs at most 5 s of writes",
+        what: "freezes leave an app ready; maintenance moves it and leaves nothing behind; a move sends no holes; a lost host with a full disk costs at most 5 s of writes",
         act: standby::run,
         ..Scenario::DEFAULT
     },

@@ -50,18 +50,21 @@ const FILLER: &str = "/var/lib/muster/filler";
 
 pub fn run(platform: &Platform) -> Result<Value> {
     step("10,000 files", || apply(platform, "").and_then(|_| shell(platform, "notes", FILL)))?;
-    let all: [(&str, &dyn Fn() -> Result<Value>); 5] = [
+    let all: [(&str, &dyn Fn() -> Result<Value>); 8] = [
         ("sparse-move", &|| Ok(json!({ "sent_mib": sparse_move(platform)? }))),
         ("lease-warning", &|| lease_warning(platform).map(|()| Value::Null)),
         ("idle", &|| Ok(json!({ "raft_entries": idle(platform)? }))),
         ("drained-standby", &|| drained_standby(platform).map(|()| Value::Null)),
+        ("maintenance", &|| maintenance(platform)),
+        ("absent-standby", &|| absent_standby(platform).map(|()| Value::Null)),
         ("full-disks", &|| full_disks(platform)),
+        ("long-freeze", &|| remove(platform, &["notes"]).and_then(|()| long_freeze(platform))),
     ];
     let samples = cases::run(&all)?;
-    remove(platform, &["notes"])?;
-    Ok(
-        json!({ "automatic": samples, "long_freeze": step("a long freeze, and maintenance", || long_freeze(platform))? }),
-    )
+    if platform.service("notes").is_ok() {
+        remove(platform, &["notes"])?;
+    }
+    Ok(samples)
 }
 
 fn apply(platform: &Platform, more: &str) -> Result<String> {
@@ -75,6 +78,10 @@ fn standby(platform: &Platform) -> Result<StandbyView> {
 /// Waits until a standby could take over, and returns its host.
 fn arm(platform: &Platform) -> Result<Host> {
     apply(platform, AUTOMATIC)?;
+    armed(platform)
+}
+
+fn armed(platform: &Platform) -> Result<Host> {
     wait("an automatic standby", SOON, || {
         let standby = standby(platform)?;
         platform.testbed.host(&standby.host.filter(|_| standby.automatic).context("none yet")?)
@@ -104,6 +111,70 @@ fn drained_standby(platform: &Platform) -> Result<()> {
     platform.cli.run(&["--yes", "host", "uncordon", old.name()])?;
     ensure!(was_kept?, "the only copy was deleted before its successor was complete");
     Ok(())
+}
+
+/// Waits until the hosts have the app's volume and one copy of it, and no kept data of the app.
+fn no_leftovers(platform: &Platform) -> Result<()> {
+    wait("nothing is left behind", SOON / 2, || {
+        let mut found = Vec::new();
+        for host in platform.hosts()? {
+            let paths = exec(&host, &["find", "/var/lib/muster/agent", "-path", "*/tree/10000"])?;
+            found.extend(paths.lines().map(|path| format!("{}:{path}", host.name())));
+        }
+        let kept: Vec<Value> = platform.cli.json(&["data", "ls", "notes"])?;
+        ensure!(found.len() == 2 && kept.is_empty(), "{} copies: {found:?}; {kept:?}", found.len());
+        Ok(())
+    })
+}
+
+fn sent_mib(host: &Host) -> Result<u64> {
+    let counters = exec(host, &["awk", "$1 == \"muster0:\" { print $10 }", "/proc/net/dev"])?;
+    Ok(counters.trim().parse::<u64>()? >> 20)
+}
+
+/// Two rounds of maintenance move the app to its standby and back without copying it again. A drain leaves nothing either.
+fn maintenance(platform: &Platform) -> Result<Value> {
+    shell(platform, "notes", &format!("dd if=/dev/urandom of=/data/large bs=1M count={LARGE_MIB} 2>&1"))?;
+    arm(platform)?;
+    fresh_standby(platform, "notes")?;
+    let (hosts, mut log) = (platform.hosts()?, shell(platform, "notes", "md5sum /data/large")?);
+    let sent = || hosts.iter().map(sent_mib).sum::<Result<u64>>();
+    let before = sent()?;
+    for host in hosts.iter().chain(&hosts) {
+        shell(platform, "notes", &format!("echo {} >>/data/rounds", host.name()))?;
+        log += &format!("{}\n", host.name());
+        platform.cli.run(&["--yes", "host", "maintenance", host.name()])?;
+        platform.cli.run(&["--yes", "host", "uncordon", host.name()])?;
+        armed(platform)?;
+    }
+    fresh_standby(platform, "notes")?;
+    let sent = sent()? - before;
+    no_leftovers(platform)?;
+    ensure!(sent < LARGE_MIB, "{sent} MiB were sent");
+    let own = place_of(platform, "notes")?.0;
+    platform.cli.run(&["--yes", "host", "drain", own.name()])?;
+    let is_clean = armed(platform).and_then(|_| no_leftovers(platform));
+    platform.cli.run(&["--yes", "host", "uncordon", own.name()])?;
+    let found = shell(platform, "notes", "md5sum /data/large; cat /data/rounds; rm /data/large")?;
+    ensure!(found == log, "{log} became {found}");
+    is_clean.map(|()| json!({ "sent_mib": sent }))
+}
+
+/// The standby's host stays off in its maintenance until another host has the standby.
+fn absent_standby(platform: &Platform) -> Result<()> {
+    apply(platform, &format!("{AUTOMATIC}    replace_after: 10s\n"))?;
+    let old = armed(platform)?;
+    platform.cli.run(&["--yes", "host", "maintenance", old.name()])?;
+    old.kill()?;
+    let moved = wait("another standby", SOON, || {
+        let standby = standby(platform)?;
+        ensure!(standby.as_of.is_some() && standby.host.is_some_and(|host| host != old.name()), "none yet");
+        Ok(())
+    });
+    old.start()?;
+    platform.cli.run(&["--yes", "host", "uncordon", old.name()])?;
+    settle(platform)?;
+    moved.and_then(|()| no_leftovers(platform))
 }
 
 /// The app's host loses power while all disks are 92 % full.
@@ -136,10 +207,7 @@ fn sparse_move(platform: &Platform) -> Result<u64> {
         &format!("{HOLES}; dd if=/dev/urandom of=/data/large bs=1M count={LARGE_MIB} 2>&1"),
     )?;
     let source = place_of(platform, "notes")?.0;
-    let sent = || -> Result<u64> {
-        let counters = exec(&source, &["awk", "$1 == \"muster0:\" { print $10 }", "/proc/net/dev"])?;
-        Ok(counters.trim().parse::<u64>()? >> 20)
-    };
+    let sent = || sent_mib(&source);
     let before = sent()?;
     // So that the move lasts on any machine.
     platform.testbed.filter(&format!("{LARGE_PACKETS} limit rate over 6 mbytes/second"))?;

@@ -23,7 +23,7 @@ fn images_of(host: &Host, app: &str) -> Result<Vec<String>> {
     Ok(listed.lines().map(str::to_owned).collect())
 }
 
-/// What `docker image prune -a` does to one app. The other cases need the hosts' other images.
+/// What `docker image prune -a` does to one app on a host that does not protect it. The other cases need the hosts' other images.
 fn prune(host: &Host, app: &str) -> Result<()> {
     images_of(host, app)?.iter().try_for_each(|image| host.docker(&["rmi", image], SOON).map(drop))
 }

@@ -1,6 +1,7 @@
 //! `muster deploy` as an admin and as a deployer, with the history, rollbacks and the live spec.
 
 mod builders;
+mod idle;
 mod images;
 mod migrations;
 pub mod project;
@@ -40,6 +41,13 @@ pub const SCENARIOS: &[Scenario] = &[
         act: |platform| {
             project::run_cases(platform, &[rollouts::CASES, images::CASES, builders::CASES].concat())
         },
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "deploy-idle",
+        what: "plan and deploy refuse a migration that does not fit; a start, a rollback and a job work after `docker system prune -a`",
+        effect: Effect::Spends,
+        act: |platform| project::run_cases(platform, idle::CASES),
         ..Scenario::DEFAULT
     },
     Scenario {
