@@ -93,6 +93,7 @@ pub fn member(number: u64) -> MemberPlan {
         watchdog: None,
         class: None,
         disk_limit: None,
+        disk_class: None,
         hash: Default::default(),
         links: Default::default(),
     }

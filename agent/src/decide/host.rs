@@ -383,7 +383,7 @@ mod tests {
             let seen = [ContainerStatus { state: ContainerPhase::Stopped { code: 137 }, ..seen }];
             let mut mine = state.member(M).unwrap().clone();
             let stop = DiskStop { member: M, cause, at: Timestamp(20), bytes: 1, rate: 1 };
-            state.ledger.disk_stops.insert(M, StopRecord::new(stop, &mine));
+            state.ledger.disk_stops.insert(M, StopRecord::new(stop, &state.member(M).unwrap().clone()));
             state.observe(Timestamp(20), &seen);
             assert_eq!((state.memory[&M].crashes, state.memory[&M].unexamined), (0, false));
             // As after a reboot.

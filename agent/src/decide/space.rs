@@ -125,6 +125,8 @@ pub struct Watch {
     history: Vec<Sample>,
     /// The sample at which the reserve was reached.
     low: Option<Sample>,
+    /// A cause has been found, or the reserve was in use from the start. Until space is freed, the others may use half of it.
+    is_spent: bool,
     /// The free space during the last two rate periods.
     latest: VecDeque<(Timestamp, u64)>,
 }
@@ -133,6 +135,8 @@ impl Watch {
     /// Records a sample. The writers must have been measured before `free`.
     pub fn observe(&mut self, now: Timestamp, scale: Scale, free: u64, writers: &[Writer]) -> Option<Cause> {
         let grown = writers.iter().map(|it| (it.member, it.grown)).collect();
+        self.is_spent =
+            !scale.has_room(free) && (self.is_spent || self.history.is_empty() && free < scale.reserve);
         self.record(Sample { at: now, free, grown }, scale);
         for writer in writers.iter().filter(|it| it.is_exempt) {
             for sample in self.history.iter_mut().chain(&mut self.low) {
@@ -151,7 +155,9 @@ impl Watch {
             free < reserve + scale.lead(rate.min(cause.rate.saturating_mul(4)), seconds)
         };
         let candidates = || writers.iter().filter(|it| !it.is_exempt && it.class != Class::Control);
-        let main = self.main_cause(now, scale, free, candidates()).filter(|it| is_due(it, scale.reserve));
+        let reserve = if self.is_spent { scale.reserve / 2 } else { scale.reserve };
+        let main = self.main_cause(now, scale, free, candidates()).filter(|it| is_due(it, reserve));
+        self.is_spent |= main.is_some();
         // Something else has filled the disk. Members may use half of the reserve.
         main.or_else(|| {
             let low = self.low.as_ref()?;

@@ -163,7 +163,7 @@ fn an_engine_is_restricted_early_and_only_as_the_cause() {
     assert!(disk.free > RESERVE + 12 * FAST);
     let mut disk = Disk::new(&[Engine, App]);
     assert_eq!(disk.run(200, &[MIB, FAST], 0), [1]);
-    assert_eq!(disk.run(500, &[MIB], 0), NOBODY, "it may use the space that the stop has saved");
+    assert_eq!(disk.run(1_000, &[MIB], 0), NOBODY, "it may use half of the reserve");
     assert_eq!(disk.run(1_000, &[MIB], 0), [0]);
 }
 

@@ -17,7 +17,7 @@ use serde_json::Value;
 use tokio::task::block_in_place;
 
 use super::fetch::FetchError;
-use super::free_space::room;
+use super::free_space::{room, until_used_up};
 use super::repack::{Configuration, blob_path, document};
 use crate::container::image_contents::Contents;
 use crate::container::profile::LABEL_IMAGE;
@@ -178,7 +178,10 @@ async fn content(
     room(spool.directory(), store, 0, draft.as_file().metadata()?.len()).map_err(anyhow::Error::msg)?;
     let id = if store.keeps_layers { ids.containerd } else { ids.classic };
     let loaded = async {
-        contents.docker.load(draft.path()).await?;
+        tokio::select! {
+            loaded = contents.docker.load(draft.path()) => loaded?,
+            why = until_used_up(&store.directory) => anyhow::bail!(why),
+        }
         let found = contents.describe(&id).await?;
         ensure!(
             found.is_some_and(|it| it.fingerprint == fingerprint),

@@ -17,7 +17,7 @@ use muster_runtime::spool::Spool;
 use muster_runtime::tasks::TaskGroup;
 
 use super::fetch::{FetchError, ImageClient};
-use super::free_space::room;
+use super::free_space::{room, until_used_up};
 use super::{layers, receive};
 use crate::container::image_contents::Contents;
 use crate::container::image_index::{Idle, ImageIndex, Retention};
@@ -195,7 +195,11 @@ impl ImageManager {
         if is_copy {
             tokio::task::block_in_place(|| receive::check_nameless(archive)).map_err(FetchError::Failed)?;
         }
-        if let Err(error) = self.engine.load(archive).await {
+        let loaded = tokio::select! {
+            loaded = self.engine.load(archive) => loaded,
+            why = until_used_up(directory) => Err(EngineError::Refused(why)),
+        };
+        if let Err(error) = loaded {
             // The containerd store keeps the names of an image that it could not unpack; the next push would skip this host.
             if !is_copy && self.has(offer).await.unwrap_or(false) {
                 for name in &offer.names {

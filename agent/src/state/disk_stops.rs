@@ -29,7 +29,7 @@ impl StopRecord {
     pub fn lasts(&self, member: &MemberPlan, now: Timestamp) -> bool {
         let is_raised = member.disk_limit.is_none() || member.disk_limit > self.limit;
         // The clock can be behind after a reboot.
-        let is_over = member.class == Some(Class::Background)
+        let is_over = member.disk_class() == Some(Class::Background)
             && !(self.stop.at..self.stop.at.after(BACKGROUND_STOP)).contains(&now);
         let is_resumed = member.restarts > self.restarts
             || member.container_hash() != self.hash

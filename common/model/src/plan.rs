@@ -143,6 +143,9 @@ pub struct MemberPlan {
     /// Its priority on the host; absent in the plans of earlier versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<Class>,
+    /// Its priority for disk space, if that is lower than `class`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_class: Option<Class>,
     /// The member is stopped if its volumes and its container's writable layer grow beyond this many bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_limit: Option<u64>,
@@ -172,6 +175,12 @@ impl MemberPlan {
     #[must_use]
     pub fn container_hash(&self) -> &str {
         self.hash.0.get_or_init(|| self.rendered.container_hash())
+    }
+
+    /// Its priority when a disk runs out.
+    #[must_use]
+    pub fn disk_class(&self) -> Option<Class> {
+        self.disk_class.or(self.class)
     }
 
     /// The guard to check before a stop, unless it is skipped.

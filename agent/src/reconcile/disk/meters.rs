@@ -206,6 +206,10 @@ impl Meters {
                 [only] => only.member,
                 all => all.iter().max_by_key(|it| rank(it)).map_or(*owner, |it| it.member),
             };
+            // What a borrower deletes beyond its own growth was the owner's.
+            let has_grown =
+                self.accounts.get(&writer).is_some_and(|it| it.grown.values().any(|it| it.bytes > 0));
+            let writer = if growth.bytes < 0 && !has_grown { *owner } else { writer };
             *self.accounts.entry(writer).or_default().grown.entry(tree.device()).or_default() += growth;
         }
     }

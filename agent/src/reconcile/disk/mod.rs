@@ -229,7 +229,7 @@ impl Guard {
         let (mut writers, mut causes) = (Vec::new(), Vec::new());
         self.limits.retain(|id, _| members.iter().any(|it| it.member == *id));
         for (plan, subject) in members.iter().zip(subjects) {
-            let (member, Some(class)) = (plan.member, plan.class) else { continue };
+            let (member, Some(class)) = (plan.member, plan.disk_class()) else { continue };
             let is_exempt = {
                 let ledger = &shared.state().host.ledger;
                 ledger.disk_stops.contains_key(&member)

@@ -124,6 +124,7 @@ fn member() -> MemberPlan {
         watchdog: None,
         class: None,
         disk_limit: None,
+        disk_class: None,
         hash: Default::default(),
         links: Default::default(),
     }

@@ -7,6 +7,7 @@ pub mod backup;
 pub mod certificates;
 mod class;
 mod copies;
+mod disk_class;
 pub(crate) mod draft;
 mod entry;
 mod forwarders;
@@ -157,6 +158,10 @@ impl<'a> Plans<'a> {
                 .collect(),
             watchdogs: active.iter().filter_map(|(id, row)| Some((*id, watchdog::of(state, row)?))).collect(),
             classes: active.iter().filter_map(|(id, row)| Some((*id, class::of(state, row)?))).collect(),
+            disk_classes: active
+                .iter()
+                .filter_map(|(id, row)| Some((*id, disk_class::of(state, row)?)))
+                .collect(),
             disk_limits: active.iter().filter_map(|(id, row)| Some((*id, disk_limit(state, row)?))).collect(),
             outdated_setups: active
                 .iter()
@@ -203,6 +208,8 @@ struct Outline<'a> {
     classes: Vec<(MemberId, muster_model::plan::Class)>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     disk_limits: Vec<(MemberId, u64)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    disk_classes: Vec<(MemberId, muster_model::plan::Class)>,
     discard: Vec<MemberId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     purge: Vec<muster_model::plan::Purge>,
@@ -311,6 +318,7 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
         images: images::of_member(state, member),
         watchdog: watchdog::of(state, member),
         class: class::of(state, member),
+        disk_class: disk_class::of(state, member),
         disk_limit: disk_limit(state, member),
         hash: Once::default(),
         links: links.of_member(member),

@@ -24,6 +24,7 @@ mod deploys;
 mod disk_growth;
 mod disk_space;
 mod drain_queue;
+mod disk_workers;
 mod drill_formats;
 mod drill_steps;
 mod drills;

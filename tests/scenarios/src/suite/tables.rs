@@ -91,6 +91,7 @@ pub(super) const TABLES: &[Table] = &[
     Table { scenarios: s::backups::volumes::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::hosts::disk::SCENARIOS, prepare: s::hosts::disk::prepare },
     Table { scenarios: s::hosts::outgrown::SCENARIOS, prepare: s::hosts::outgrown::prepare },
+    Table { scenarios: s::hosts::disk_causes::SCENARIOS, prepare: s::hosts::disk_causes::prepare },
     Table { scenarios: s::install::upgrade::SCENARIOS, prepare: s::install::upgrade::prepare },
     // Last, because `tests/run` builds the previous release during the other scenarios.
     Table { scenarios: s::install::upgrade::POSTGRES, prepare: s::install::upgrade::prepare_postgres },

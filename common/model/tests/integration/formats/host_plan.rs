@@ -262,6 +262,7 @@ fn member(member: u64, run: Run, rendered: Rendered) -> MemberPlan {
         watchdog: None,
         class: None,
         disk_limit: None,
+        disk_class: None,
         hash: Once::default(),
         links: Default::default(),
     }

@@ -33,6 +33,10 @@ impl Backups<'_> {
         if let Some(done) = report.as_ref().filter(|report| report.state == OrderState::Done) {
             return self.complete(run, done);
         }
+        if self.state.disk_stop(run.runner.member).is_some() {
+            let why = reason::disk_full(&self.state.host_name(&sidecar.host));
+            return Some(self.fail(error(&why, self.see_status())));
+        }
         if let Some(why) = self.disruption(run) {
             return Some(self.interrupt(run, &why));
         }

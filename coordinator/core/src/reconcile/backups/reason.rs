@@ -19,6 +19,7 @@ muster_model::reasons! {
     "backup-primary-moved" fn primary_moved(slot: u32) => "the primary moved to slot {slot}";
     "backup-archiver-moved" fn archiver_moved() => "another member archives the binary log";
     "backup-container-crashed" fn container_crashed(restarts: u32) => "the backup container restarted {restarts} times";
+    "backup-disk-full" fn disk_full(host: &str) => "the backup container was stopped because it was filling the disk of {host}";
     "backup-not-acknowledged" fn not_acknowledged(limit: Millis) => "the backup container did not respond for {limit}";
     "backup-stalled" fn stalled(limit: Millis) => "it made no progress for {limit}";
     "backup-stop-limit" fn stop_limit(limit: Millis) => "the app was stopped for {limit}, which is the limit";

@@ -126,6 +126,11 @@ impl Backups<'_> {
             ));
         }
         let failed = |why: &Reason| Some(self.failed_verification(run, error(why, self.see_status())));
+        let mut members =
+            child(self.state, self.name, VERIFY_ROLE).into_iter().flat_map(|it| self.state.members.of(it));
+        if let Some((_, stopped)) = members.find(|(id, _)| self.state.disk_stop(*id).is_some()) {
+            return failed(&reason::disk_full(&self.state.host_name(&stopped.host)));
+        }
         let waited = self.now.since(run.progress.at);
         let workers = match self.workers() {
             Ok(workers) => workers,

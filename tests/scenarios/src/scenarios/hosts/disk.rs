@@ -18,7 +18,7 @@ use crate::writer::{Writer, connections, judge_losses};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "disk-pressure",
-    what: "hosts whose disks are over 85 % or 95 % full are reported and take no new members, while existing members keep running; with all disks full, status shows neither a serving database nor old state as current",
+    what: "hosts whose disks are over 85 % full or down to their reserve are reported and take no new members, while existing members keep running; with all disks full, status shows neither a serving database nor old state as current",
     runs: 3,
     act: pressure,
     ..Scenario::DEFAULT
@@ -29,7 +29,7 @@ const SOON: Duration = Duration::from_secs(60);
 const STAYS: Duration = Duration::from_secs(30);
 /// The size of the disk for the agent's and coordinator's state, and the members' data.
 const DISK_MIB: u64 = 1536;
-const DISK: &str = "/var/lib/muster";
+pub const DISK: &str = "/var/lib/muster";
 const FILLER: &str = "/var/lib/muster/filler";
 const BALLAST: &str = "/var/lib/muster/agent/ballast";
 /// The exit code of a refusal by a safety check.

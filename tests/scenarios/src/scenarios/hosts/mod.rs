@@ -2,6 +2,7 @@
 
 pub mod cloned;
 pub mod disk;
+pub mod disk_causes;
 pub mod drift;
 pub mod faults;
 pub mod log_bounds;

@@ -42,6 +42,14 @@ pub fn run(turn: &Turn<'_>, number: u64, host: Option<&HostId>) -> Progress {
         return Progress::Pending(next.map(|next| *next));
     }
     let workers = members(turn);
+    if let Some((_, stopped)) = workers.iter().find(|(id, _)| turn.state.disk_stop(*id).is_some()) {
+        let host = turn.state.host_name(&stopped.host);
+        return Progress::Failed(BackupError {
+            code: "not-enough-disk".to_owned(),
+            message: format!("{} was stopped because it was filling the disk of {host}", stopped.slot),
+            hint: "free disk space, or add a host".to_owned(),
+        });
+    }
     let report = |member: &Member| {
         let order = backups::report(member)?.order;
         order.filter(|order| order.number == number && is_up(turn.state, member))
