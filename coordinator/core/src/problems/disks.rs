@@ -157,6 +157,5 @@ fn kept_line(state: &State, host: &Host, bytes: u64) -> String {
             it.id
         )
     });
-    let start = format!("kept data uses {}, and is never deleted automatically", size(bytes));
-    format!("{start}: `muster data ls` lists it{}", largest.unwrap_or_default())
+    format!("kept data uses {}: `muster data ls` lists it{}", size(bytes), largest.unwrap_or_default())
 }

@@ -9,7 +9,7 @@ use muster_model::view::Scheduling;
 use super::queue::{self, Move};
 use super::reason;
 use crate::facts::copies::Group;
-use crate::facts::{jobs, kind_of, layout_of, mass_failure_hold, policy_of, service_facts};
+use crate::facts::{disk_space, jobs, kind_of, layout_of, mass_failure_hold, policy_of, service_facts};
 use crate::kind::{MemberFacts, ServiceFacts};
 use crate::placement::scheduler::choose;
 use crate::reconcile::operations::replace;
@@ -119,7 +119,13 @@ pub fn stays(state: &State, name: &Name, slot: u32, host: &HostId, now: Timestam
     let Some(layout) = state.services.get(name).and_then(|row| layout_of(name, row)) else {
         return Some(unknown_kind());
     };
-    let group = state.members_of(name).get(&slot).and_then(|(id, _)| Group::of(state, *id));
+    let id = state.members_of(name).get(&slot).map(|(id, _)| *id);
+    let group = id.and_then(|id| Group::of(state, id));
+    if let Some(why) =
+        group.as_ref().map_or_else(|| disk_space::may_move(state, id?).err(), |it| it.may_move().err())
+    {
+        return Some(why);
+    }
     if let Some(group) = group.filter(|group| !group.is_unavailable()) {
         let Slot { service, index } = &group.first().1.slot;
         let wanted = OperationKind::Replace { slot: *index, confirm_lost: false };

@@ -10,7 +10,7 @@ use super::drain;
 use super::queue::{self, Move};
 use crate::facts::copies::Group;
 use crate::facts::survivability;
-use crate::facts::{jobs, kind_of, layout_of, mass_failure_hold, prerequisites, service_facts};
+use crate::facts::{disk_space, jobs, kind_of, layout_of, mass_failure_hold, prerequisites, service_facts};
 use crate::kind::{Kind, MemberFacts, ServiceFacts};
 use crate::reconcile::members::traffic;
 use crate::reconcile::reason::stop_guard_failed;
@@ -98,7 +98,7 @@ fn can_go(state: &State, name: &Name, id: &HostId, now: Timestamp) -> bool {
 
 /// Why the service stops without this host.
 fn stops(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<String> {
-    if prerequisites::is_dormant(state, name) {
+    if prerequisites::is_dormant(state, name) || disk_space::is_stopped_on(state, name, id) {
         return None;
     }
     let mut result = survivability::of_service(state, name, now, FailureDomain::Host)?;
@@ -149,7 +149,9 @@ fn waits_for(state: &State, name: &Name, id: &HostId, outage: bool, now: Timesta
     if prerequisites::is_dormant(state, name) {
         return None;
     }
-    let (kind, facts) = (kind_of(state.services.get(name)?)?, service_facts(state, name, now)?);
+    let (kind, mut facts) = (kind_of(state.services.get(name)?)?, service_facts(state, name, now)?);
+    // Waiting does not start these again, and `stops` does not count on them.
+    facts.members.retain(|member| disk_space::stop_of(state, member.member).is_none());
     if let Some(why) = stops(state, name, id, now) {
         return (!outage).then_some(why);
     }
