@@ -94,6 +94,7 @@ pub fn member(number: u64) -> MemberPlan {
         class: None,
         disk_limit: None,
         disk_class: None,
+        raised_memory: None,
         hash: Default::default(),
         links: Default::default(),
     }

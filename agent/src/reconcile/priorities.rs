@@ -20,8 +20,8 @@ use crate::shared::Shared;
 const POLL: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_secs(5);
 
-/// The start time and the class of running containers, by id.
-type Running = BTreeMap<String, (Timestamp, Class)>;
+/// The start time, the class and the raised memory limit of running containers, by id.
+type Running = BTreeMap<String, (Timestamp, Class, Option<u64>)>;
 
 /// Runs until the group is cancelled.
 ///
@@ -37,11 +37,11 @@ async fn follow(shared: &Shared, docker: &DockerEngine) {
     loop {
         let (running, mut pause) = (running(shared), POLL);
         done.retain(|id, applied| running.get(id) == Some(applied));
-        for (id, (since, class)) in running {
+        for (id, (since, class, memory)) in running {
             if done.contains_key(&id) {
                 continue;
             }
-            match apply(docker, &id, class).await {
+            match apply(docker, &id, class, memory).await {
                 Ok(true) => {}
                 Ok(false) | Err(EngineError::Gone(_)) => continue,
                 Err(EngineError::NotAnswering(_)) => {
@@ -50,7 +50,7 @@ async fn follow(shared: &Shared, docker: &DockerEngine) {
                 }
                 Err(error) => tracing::warn!(container = id, ?class, %error, "cannot set the priority"),
             }
-            done.insert(id, (since, class));
+            done.insert(id, (since, class, memory));
         }
         tokio::time::sleep(pause).await;
     }
@@ -61,18 +61,27 @@ fn running(shared: &Shared) -> Running {
     let state = shared.state();
     let classified = state.seen.iter().filter_map(|container| {
         let ContainerPhase::Running { since } = container.state else { return None };
-        Some((container.id.clone(), (since, state.host.member(container.member)?.class?)))
+        let member = state.host.member(container.member)?;
+        Some((container.id.clone(), (since, member.class?, member.raised_memory)))
     });
     classified.collect()
 }
 
 /// False if the container is frozen: runc may thaw it during an update.
-async fn apply(docker: &DockerEngine, id: &str, class: Class) -> Result<bool, EngineError> {
+async fn apply(
+    docker: &DockerEngine,
+    id: &str,
+    class: Class,
+    memory: Option<u64>,
+) -> Result<bool, EngineError> {
     let first = docker.first_process(id).await?;
     if freezer::is_frozen(first) {
         return Ok(false);
     }
     let scored = priority::set_oom_score(first, priority::oom_score(class));
+    if let Some(bytes) = memory {
+        docker.raise_memory(id, bytes).await?;
+    }
     docker.set_class(id, class).await?;
     match scored {
         Err(error) if error.kind() != ErrorKind::NotFound => {

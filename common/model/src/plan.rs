@@ -149,6 +149,9 @@ pub struct MemberPlan {
     /// The member is stopped if its volumes and its container's writable layer grow beyond this many bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_limit: Option<u64>,
+    /// A memory limit above the rendering's, which the running container gets at once. It is never lowered again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raised_memory: Option<u64>,
     /// The cache of [`Self::container_hash`].
     #[serde(skip)]
     pub hash: Once,

@@ -1,4 +1,4 @@
-//! Changes the CPU weight and the memory protection of an existing container.
+//! Changes the CPU weight, the memory protection and the memory limit of an existing container.
 
 use bollard::models::ContainerUpdateBody;
 use bollard::query_parameters::InspectContainerOptions;
@@ -26,6 +26,27 @@ impl DockerEngine {
             return Ok(());
         }
         let update = ContainerUpdateBody { cpu_shares, memory_reservation, ..ContainerUpdateBody::default() };
+        within(CHANGE, client.update_container(id, update)).await
+    }
+
+    /// Raises a container's memory limit, unless it is at least as high.
+    ///
+    /// # Errors
+    /// Docker does not respond, or refuses.
+    pub async fn raise_memory(&self, id: &str, bytes: u64) -> Result<(), EngineError> {
+        let client = self.client().await?;
+        let inspect = client.inspect_container(id, None::<InspectContainerOptions>);
+        let present = within(READ, inspect).await?.host_config.unwrap_or_default().memory;
+        let Some(wanted) =
+            i64::try_from(bytes).ok().filter(|it| present.is_some_and(|now| (1..*it).contains(&now)))
+        else {
+            return Ok(());
+        };
+        let update = ContainerUpdateBody {
+            memory: Some(wanted),
+            memory_swap: Some(wanted),
+            ..ContainerUpdateBody::default()
+        };
         within(CHANGE, client.update_container(id, update)).await
     }
 }

@@ -125,6 +125,7 @@ fn member() -> MemberPlan {
         class: None,
         disk_limit: None,
         disk_class: None,
+        raised_memory: None,
         hash: Default::default(),
         links: Default::default(),
     }

@@ -20,6 +20,7 @@ pub(crate) mod secret_versions;
 pub mod secrets;
 pub mod telemetry;
 mod watchdog;
+mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -162,6 +163,10 @@ impl<'a> Plans<'a> {
                 .iter()
                 .filter_map(|(id, row)| Some((*id, disk_class::of(state, row)?)))
                 .collect(),
+            raised_memory: active
+                .iter()
+                .filter_map(|(id, row)| Some((*id, watches::raised_memory(state, row)?)))
+                .collect(),
             disk_limits: active.iter().filter_map(|(id, row)| Some((*id, disk_limit(state, row)?))).collect(),
             outdated_setups: active
                 .iter()
@@ -210,6 +215,8 @@ struct Outline<'a> {
     disk_limits: Vec<(MemberId, u64)>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     disk_classes: Vec<(MemberId, muster_model::plan::Class)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    raised_memory: Vec<(MemberId, u64)>,
     discard: Vec<MemberId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     purge: Vec<muster_model::plan::Purge>,
@@ -320,6 +327,7 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
         class: class::of(state, member),
         disk_class: disk_class::of(state, member),
         disk_limit: disk_limit(state, member),
+        raised_memory: watches::raised_memory(state, member),
         hash: Once::default(),
         links: links.of_member(member),
     })

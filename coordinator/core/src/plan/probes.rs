@@ -10,7 +10,11 @@ use crate::state::{Member, State};
 
 pub fn added(state: &State, member: &Member) -> impl Iterator<Item = ProbeSpec> + use<> {
     let restriction = restriction(state, member).or_else(|| owners_restriction(state, member));
-    fences::probe(state, member).into_iter().chain(monitor(state, member)).chain(restriction)
+    fences::probe(state, member)
+        .into_iter()
+        .chain(monitor(state, member))
+        .chain(restriction)
+        .chain(super::watches::probes(state, member))
 }
 
 fn monitor(state: &State, member: &Member) -> Option<ProbeSpec> {

@@ -246,7 +246,7 @@ fn forget_unplanned(state: &mut State, host: &HostId, plan: &HostPlan, notes: &m
 
 fn restore_from_plan(row: &mut Member, of_plan: &MemberPlan, note: Option<&RenderingNote>) {
     let mut rendered = of_plan.rendered.clone();
-    rendered.probes.retain(|probe| probe.name != crate::kind::monitor::PROBE);
+    rendered.probes.retain(|probe| !probe.name.starts_with(crate::kind::monitor::PROBE));
     let hash = Rendering::hash(&rendered, of_plan.guard.as_ref());
     let note = note.filter(|note| note.hash == hash);
     row.rendering = Some(Rendering {

@@ -131,7 +131,7 @@ impl Kind for Haproxy {
 
     /// The spec of a proxy does not name its owner's kind. A correction that changes nothing for that kind is never pending.
     fn corrections(&self, _spec: &ServiceSpec) -> &'static [Correction] {
-        &[super::s3::CONDITION_FILTER]
+        &[super::s3::CONDITION_FILTER, super::redis::front::READ_REPLICAS]
     }
 
     fn watchdog(&self, rendered: &Rendered) -> Option<Watchdog> {

@@ -7,6 +7,7 @@
 
 pub(crate) mod accounts;
 pub mod activity;
+pub mod blockers;
 pub mod check;
 pub(crate) mod claims;
 pub mod clone;

@@ -2,17 +2,18 @@
 
 use muster_model::ids::Name;
 use muster_model::observed::{MemberStatus, printable};
-use muster_model::plan::ProbeSpec;
+use muster_model::plan::{ProbeSpec, Rendered};
 use muster_model::reason::Reason;
 use muster_model::spec::{ServiceSpec, Span};
 use muster_model::time::{Millis, Timestamp};
 use muster_state::model::findings::Usage;
+use muster_state::model::observed::Observed;
 
 use super::parts::MIB;
 use super::statements::Sessions;
 use super::{MemberFacts, Problem, ServiceFacts, UpdateStep};
 
-/// The name of [`Monitor::probe`].
+/// The name of [`Monitor::probe`], and the prefix of other probes that are no part of a rendering.
 pub const PROBE: &str = "monitor";
 /// A stored size is lowered at most this often, so that a queue that fills and drains does not flood the Raft log.
 const SHRINK_AFTER: Millis = Millis::seconds(60);
@@ -25,10 +26,34 @@ muster_model::reasons! {
     "data-does-not-fit" fn does_not_fit(problem: &str, hint: &str) => "{problem}; {hint}";
 }
 
+/// A member, with its service's newest spec.
+pub struct Watched<'a> {
+    /// The service's name.
+    pub service: &'a Name,
+    /// It can be newer than the rendering.
+    pub spec: &'a ServiceSpec,
+    /// What the member runs.
+    pub rendered: &'a Rendered,
+    /// Its last report.
+    pub seen: Option<&'a Observed>,
+    /// A switchover waits for it, or no other member can serve.
+    pub is_needed: bool,
+}
+
 /// The measurements of a kind.
 pub trait Monitor: Sync {
     /// A probe named [`PROBE`]. It is added to the host plan and not to the rendering, so running members get it too.
     fn probe(&self, _service: &Name, _spec: &ServiceSpec) -> Option<ProbeSpec> {
+        None
+    }
+
+    /// Probes that also act on the member, from state format 6. Their names start with [`PROBE`].
+    fn watches(&self, _member: &Watched<'_>) -> Vec<ProbeSpec> {
+        Vec::new()
+    }
+
+    /// A memory limit that the member's container gets without waiting for its update.
+    fn raised_memory(&self, _member: &Watched<'_>) -> Option<u64> {
         None
     }
 

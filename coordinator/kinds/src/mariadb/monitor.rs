@@ -6,17 +6,20 @@ use muster_model::plan::{Ask, ProbeSpec};
 use muster_model::reason::Reason;
 use muster_model::spec::{ServiceSpec, Span};
 use serde::Deserialize;
+use serde_json::json;
 
 use super::Mariadb;
 use super::settings::{Mode, Settings};
 use crate::kind::activity::Activity;
-use crate::kind::monitor::{Monitor, PROBE, age, name};
-use crate::kind::parts;
+use crate::kind::monitor::{Monitor, PROBE, Watched, age, name};
 use crate::kind::statements::Sessions;
+use crate::kind::{blockers, parts};
 
 /// Returns the oldest [`Statement`] of at least 10 s, if there is one. Of its text, only a known keyword leaves the server.
 const QUERY: &str = include_str!("monitor.sql");
 const CLIENT: &str = "mariadb --no-defaults --skip-ssl --socket=/run/mysqld/mysqld.sock --user=mysql --batch --raw --skip-column-names";
+const SESSION_ID: &str =
+    "CONCAT(p.id, '-', LEFT(MD5(CONCAT(@@hostname, COALESCE(t.trx_started, p.query_id))), 4))";
 /// The kind of an applier that is changing rows.
 const ROWS: &str = "ROWS";
 
@@ -45,12 +48,19 @@ impl Monitor for Mariadb {
         })
     }
 
+    fn watches(&self, member: &Watched<'_>) -> Vec<ProbeSpec> {
+        let is_cluster = Settings::of(member.spec).mode == Mode::Ha;
+        let request =
+            json!({ "id": SESSION_ID, "cluster": is_cluster, "needed": member.is_needed && is_cluster });
+        vec![blockers::probe("python3", include_str!("blockers.py"), request)]
+    }
+
     fn activity(&self) -> Option<Activity> {
         Some(Activity {
             client: CLIENT.split(' ').chain(["--default-character-set=utf8mb4"]).collect(),
             report: include_str!("activity.sql"),
             cancel: include_str!("cancel.sql"),
-            id: "CONCAT(p.id, '-', LEFT(MD5(CONCAT(@@hostname, COALESCE(t.trx_started, p.query_id))), 4))",
+            id: SESSION_ID,
         })
     }
 
@@ -68,19 +78,18 @@ impl Monitor for Mariadb {
     }
 
     fn warnings(&self, status: &MemberStatus) -> Vec<Reason> {
-        let lines = parts::answer(status, PROBE).into_iter().flat_map(|answer| answer.body.lines());
+        let mut lines = parts::answer(status, PROBE).into_iter().flat_map(|answer| answer.body.lines());
         let warning = |Statement { id, user, seconds, kind }| match kind.as_str() {
             ROWS => slow_write_set(id, age(seconds)),
             _ => blocking_statement(id, &name(&kind), &name(&user), age(seconds)),
         };
-        lines.filter_map(|line| serde_json::from_str(line).ok()).take(1).map(warning).collect()
+        let statement = lines.find_map(|line| serde_json::from_str(line).ok()).map(warning);
+        statement.into_iter().chain(blockers::warnings(status)).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::golden::running;
 

@@ -6,10 +6,14 @@ use muster_model::plan::{Ask, ProbeSpec};
 use muster_model::reason::Reason;
 use muster_model::spec::{ServiceSpec, Size, Span};
 use serde::Deserialize;
+use serde_json::json;
 
-use super::Postgres;
+use super::observe::REPLAY_LAG_MAX;
+use super::settings::Settings;
+use super::{Postgres, REST_PORT};
 use crate::kind::activity::Activity;
-use crate::kind::monitor::{Monitor, PROBE, age, doubling, name};
+use crate::kind::blockers;
+use crate::kind::monitor::{Monitor, PROBE, Watched, age, doubling, name};
 use crate::kind::parts::{self, MIB};
 use crate::kind::statements::Sessions;
 
@@ -17,6 +21,8 @@ use crate::kind::statements::Sessions;
 const QUERY: &str = include_str!("monitor.sql");
 const PSQL: [&str; 8] =
     ["psql", "-XAtq", "-h", "/run/postgresql", "-U", "postgres", "-c", "SET statement_timeout = '4s'"];
+const PYTHON: &str = "/opt/patroni/bin/python";
+const SESSION_ID: &str = "pid || '-' || left(md5(concat(backend_start, xact_start)), 4)";
 const SESSION_SECONDS_MAX: u64 = 3_600;
 const PREPARED_SECONDS_MAX: u64 = 600;
 /// A transaction that is younger than this is never reported, however many IDs were used meanwhile.
@@ -92,18 +98,30 @@ impl Monitor for Postgres {
         Some(parts::probe(PROBE, 15_000, 5_000, Ask::Exec { argv }))
     }
 
+    fn watches(&self, member: &Watched<'_>) -> Vec<ProbeSpec> {
+        let request = json!({
+            "client": Vec::from_iter(PSQL.into_iter().chain(["-c"])),
+            "id": SESSION_ID,
+            "needed": member.is_needed,
+            "synchronous": Settings::of(member.spec).synchronous,
+            "lag_max": REPLAY_LAG_MAX,
+            "patroni": format!("127.0.0.1:{REST_PORT}"),
+        });
+        vec![blockers::probe(PYTHON, include_str!("blockers.py"), request)]
+    }
+
     fn activity(&self) -> Option<Activity> {
         Some(Activity {
             client: PSQL.into_iter().chain(["-v", "ON_ERROR_STOP=1", "-f", "-"]).collect(),
             report: include_str!("activity.sql"),
             cancel: include_str!("cancel.sql"),
-            id: "pid || '-' || left(md5(concat(backend_start, xact_start)), 4)",
+            id: SESSION_ID,
         })
     }
 
     fn sessions(&self) -> Option<Sessions> {
         Some(Sessions {
-            python: "/opt/patroni/bin/python",
+            python: PYTHON,
             client: PSQL.into_iter().chain(["-c"]).collect(),
             list: "SELECT json_build_array(pid, usename, host(client_addr) || ':' || client_port, \
                    extract(epoch FROM now() - query_start)) FROM pg_stat_activity \
@@ -115,9 +133,8 @@ impl Monitor for Postgres {
     fn warnings(&self, status: &MemberStatus) -> Vec<Reason> {
         // The output can start with the server's warnings.
         let body = parts::answer(status, PROBE).and_then(|answer| answer.body.get(answer.body.find('{')?..));
-        body.and_then(|body| serde_json::from_str::<Report>(body).ok())
-            .map(|it| it.warnings())
-            .unwrap_or_default()
+        let report = body.and_then(|body| serde_json::from_str::<Report>(body).ok());
+        report.iter().flat_map(Report::warnings).chain(blockers::warnings(status)).collect()
     }
 }
 
@@ -167,7 +184,7 @@ impl Slot {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::Value;
 
     use super::*;
     use crate::golden::running;

@@ -45,7 +45,7 @@ const REPLAYED: u64 = 64 * parts::MIB;
 /// The maximum receive lag of a replica that counts as caught up, in bytes.
 const LAG_MAX: u64 = 16 * parts::MIB;
 /// The same for replay, which a burst of writes delays more.
-const REPLAY_LAG_MAX: u64 = 64 * parts::MIB;
+pub const REPLAY_LAG_MAX: u64 = 64 * parts::MIB;
 
 pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
     let mut seen = parts::observed(status);

@@ -304,7 +304,10 @@ pub fn next_update(service: &ServiceFacts<'_>, settings: &Settings) -> UpdateSte
     let waits = |m: &MemberFacts| {
         occupied::is_occupied(m) || settings.mode == Mode::Replicated && replicated::waits(service, m)
     };
-    if let Some(broken) = outdated().find(|m| parts::is_broken(service, m) && !leads(m) && !waits(m)) {
+    // The last primary resumes alone. A replica could be promoted only after the other broken members have reported.
+    let was_primary = |m: &MemberFacts| term::recorded(service).is_some_and(|term| term.member == m.member);
+    let broken = outdated().filter(|m| parts::is_broken(service, m) && !leads(m) && !waits(m));
+    if let Some(broken) = broken.min_by_key(|m| !was_primary(m)) {
         return UpdateStep::Recreate(broken.member);
     }
     if let Some(waiting) = missing(service, settings).first() {

@@ -24,6 +24,7 @@ pub fn missing_fixes(spec: &ServiceSpec) -> Vec<&'static str> {
     }
     if mode == Mode::Replicated {
         changes.push("the proxies keep sessions open while the primary is busy");
+        changes.push(super::front::READ_REPLICAS.summary);
     }
     changes
 }
@@ -56,6 +57,11 @@ pub fn probe_timeouts_ms(defaults: Defaults) -> Option<(u64, u64)> {
 /// The grace period for a hung server, which the shorter timeouts report 2 s sooner.
 pub fn grace_hung(defaults: Defaults) -> Option<Millis> {
     (defaults == Defaults::V1).then_some(Millis::seconds(15))
+}
+
+/// The read port also leads to the primary while replicas are in sync.
+pub fn reads_from_primary(defaults: Defaults) -> bool {
+    defaults == Defaults::V1
 }
 
 /// What the proxies expect from a primary. Any other reply, even BUSY, is a refusal.

@@ -7,6 +7,7 @@ use muster_model::spec::ServiceSpec;
 use super::defaults_1;
 use super::settings::{Mode, Settings};
 use super::{PORT, TLS_PORT, render};
+use crate::kind::correction::{Correction, Part, Severity};
 use crate::kind::front::{self, Check, Front, Listener, Mode as ProxyMode, Port, Role, Server, WriteCheck};
 use crate::kind::tls::Tls;
 use crate::kind::{Child, Peer, parts, publish};
@@ -18,6 +19,42 @@ pub const READ_TLS_PORT: u16 = 6_382;
 const PROXIES: u32 = 2;
 /// Short check intervals: the proxies learn of a role change only from their health checks, and need two of them.
 const FAST_CHECKS: &str = "inter 200ms fastinter 100ms downinter 100ms";
+const ANY_MEMBER: &str = "Any member that has the master's data, or is the master.";
+const REPLICAS: &str =
+    "Replicas that have the primary's data. A slow command on the primary would block all writes.";
+/// Only the reply of a primary is a refusal, which ends the sessions.
+const REPLICA_CHECK: [&str; 3] =
+    ["rstring role:(slave|master)", "error-status L7STS string role:slave", "string master_link_status:up"];
+
+const fn passage(old: &'static str, new: &'static str) -> Part {
+    Part::Text { path: "/muster/haproxy.cfg", old, new }
+}
+
+/// Moves the readers of the proxies off the primary.
+pub const READ_REPLICAS: Correction = Correction {
+    code: "redis-read-replicas",
+    summary: "the read port leads to the primary only if no replica is in sync, so that a slow read does not block writes",
+    severity: Severity::Normal,
+    is_in: |rendered| rendered.files.iter().any(|file| file.content.contains(REPLICAS)),
+    parts: &[
+        passage(ANY_MEMBER, REPLICAS),
+        passage(" read:member:", " read:replica:"),
+        passage(" read-tls:member:", " read-tls:replica:"),
+        passage(
+            "read if { nbsrv(read) eq 0 }",
+            "read,write if { nbsrv(read) eq 0 }\n    use_backend write if { nbsrv(read) eq 0 }",
+        ),
+        passage(
+            "read-tls if { nbsrv(read-tls) eq 0 }",
+            "read-tls,write-tls if { nbsrv(read-tls) eq 0 }\n    use_backend write-tls if { nbsrv(read-tls) eq 0 }",
+        ),
+        passage(
+            "rstring role:master|master_link_status:up",
+            "rstring role:(slave|master)\n    tcp-check expect error-status L7STS string role:slave\n    \
+             tcp-check expect string master_link_status:up",
+        ),
+    ],
+};
 
 /// The proxy child service. Only `mode: replicated` has one.
 pub fn child(owner: &ServiceSpec, settings: &Settings) -> Option<Child> {
@@ -55,22 +92,31 @@ pub fn front(name: &Name, settings: &Settings, members: &[Peer]) -> Front {
         vetoed_by: None,
     };
     let write = "The one that says that it takes writes: nobody does unless the platform told it so.";
-    let read = "Any member that has the master's data, or is the master.";
+    let is_split = !defaults_1::reads_from_primary(settings.defaults);
+    let (read, reader) = if is_split { (REPLICAS, Role::Replica) } else { (ANY_MEMBER, Role::Member) };
+    let or_primary = |listener: Listener, fallbacks: &'static [&'static str]| Listener {
+        fallbacks: if is_split { fallbacks } else { &[] },
+        ..listener
+    };
     // Only the reply of a replica is a refusal. An error, such as BUSY during a script, counts as no response.
     let expected = ["rstring role:(master|slave)", "error-status L7STS string role:master"];
     let masters = || check(defaults_1::primary_check(settings.defaults).unwrap_or(&expected));
-    let readable = || check(&["rstring role:master|master_link_status:up"]);
+    let readable =
+        || check(if is_split { &REPLICA_CHECK } else { &["rstring role:master|master_link_status:up"] });
     let mut listeners = Vec::new();
     if settings.tls != Tls::Required {
         listeners.push(listener("write", PORT, PORT, write, masters(), Role::Primary));
-        listeners.push(listener("read", READ_PORT, PORT, read, readable(), Role::Member));
+        listeners.push(or_primary(listener("read", READ_PORT, PORT, read, readable(), reader), &["write"]));
     }
     if settings.tls != Tls::None {
         let both = settings.tls == Tls::Optional;
         let (masters, readable) =
             if both { (Check::As("write"), Check::As("read")) } else { (masters(), readable()) };
         listeners.push(listener("write-tls", TLS_PORT, TLS_PORT, write, masters, Role::Primary));
-        listeners.push(listener("read-tls", READ_TLS_PORT, TLS_PORT, read, readable, Role::Member));
+        listeners.push(or_primary(
+            listener("read-tls", READ_TLS_PORT, TLS_PORT, read, readable, reader),
+            &["write-tls"],
+        ));
     }
     let vital = if settings.tls == Tls::Required { "write-tls" } else { "write" };
     Front {

@@ -8,12 +8,11 @@ use muster_model::observed::TaskOutcome;
 use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, RespCall, RespKeep, TaskKind};
 use muster_model::reason::Reason;
 use muster_model::time::Millis;
-use muster_state::model::observed::Observed;
 use muster_state::state::command::TaskDraft;
 use serde_json::{Value, json};
 
 use super::need::{Need, Step, commands};
-use super::observe::{FULL, REPLICA};
+use super::observe::REPLICA;
 use super::repair::start_time;
 use super::settings::Settings;
 use super::succession::{Loss, candidates, has_keys, unmarked_candidates};
@@ -28,6 +27,8 @@ const SETTLED: Millis = Millis::seconds(10);
 const RETURNS_WITHIN: Millis = Millis::seconds(60);
 /// Part of Redis' error for `REPLICAOF` during a `FAILOVER`.
 const ERROR_FAILING_OVER: &str = "while failing over";
+/// Unlike `SET`, this also works on a server that is out of memory.
+pub const SET_TERM: &str = "#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], ARGV[1])";
 
 /// The most urgent repair, if any.
 pub fn need(
@@ -373,9 +374,8 @@ fn write_term(
     recorded: Term,
     leader: &MemberFacts,
 ) -> Option<Need> {
-    // A primary that is out of memory rejects this write too, which must not block the update that adds memory.
-    let takes = |seen: &Observed| seen.writes != Some(false) && !seen.facts.contains_key(FULL);
-    let writes = leader.seen.as_ref().is_some_and(takes) && !occupied::is_occupied(leader);
+    let writes =
+        leader.seen.as_ref().is_some_and(|seen| seen.writes != Some(false)) && !occupied::is_occupied(leader);
     // During a switchover, the term in its data names the target.
     let in_switchover = term::reported(leader).is_some_and(|reported| reported.epoch == recorded.epoch)
         && service.now.since(leader.seen_since) < SETTLED;
@@ -431,8 +431,8 @@ pub fn write_term_single(settings: &Settings, term: Term) -> Vec<RespCall> {
 
 /// The command that sets the term key on a primary.
 pub fn set_term(term: Term) -> RespCall {
-    let words = ["SET", KEY, &term.to_string()].map(str::to_owned).to_vec();
-    RespCall { words, ..render::call("term", "SET") }
+    let words = ["EVAL", SET_TERM, "1", KEY, &term.to_string()].map(str::to_owned).to_vec();
+    RespCall { words, ..render::call("term", "EVAL") }
 }
 
 /// Restarts, as replicas, former primaries that were stopped for a failover.

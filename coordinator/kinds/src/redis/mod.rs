@@ -11,9 +11,10 @@ mod fencing;
 mod forced_election;
 #[cfg(test)]
 mod forced_election_tests;
-mod front;
+pub(super) mod front;
 mod grow;
 mod guard;
+mod live;
 mod master;
 mod metrics;
 mod migration_repair;

@@ -3,13 +3,14 @@
 use muster_model::ids::Name;
 use muster_model::observed::MemberStatus;
 use muster_model::plan::{Ask, ProbeSpec, RespCall, RespKeep};
+use muster_model::reason::Reason;
 use muster_model::spec::{ServiceSpec, Size};
 use muster_state::model::findings::Usage;
 
 use super::observe::MASTER;
 use super::settings::{Mode, Settings};
-use super::{Redis, render};
-use crate::kind::monitor::{Monitor, PROBE, measured_at, usages};
+use super::{Redis, live, render};
+use crate::kind::monitor::{Monitor, PROBE, Watched, measured_at, usages};
 use crate::kind::parts::{self, MIB};
 use crate::kind::{Problem, ServiceFacts};
 
@@ -27,6 +28,18 @@ impl Monitor for Redis {
         let keep = RespKeep::Fields(FIELDS.into_iter().chain(BUFFERS).map(str::to_owned).collect());
         let calls = vec![RespCall { keep, ..render::call("info", "INFO") }];
         Some(parts::probe(PROBE, 2_000, 2_000, Ask::Resp(render::admin(service, calls))))
+    }
+
+    fn watches(&self, member: &Watched<'_>) -> Vec<ProbeSpec> {
+        live::probes(member)
+    }
+
+    fn raised_memory(&self, member: &Watched<'_>) -> Option<u64> {
+        live::raised_memory(member)
+    }
+
+    fn warnings(&self, status: &MemberStatus) -> Vec<Reason> {
+        live::warnings(status)
     }
 
     fn usage(&self, status: &MemberStatus) -> Option<Usage> {

@@ -17,8 +17,9 @@ const SWITCHOVER_MS: u32 = 3_000;
 const ACK_WAIT_MS: u32 = 300;
 const TASK_TIMEOUT_MS: u64 = 8_000;
 /// Restores the term key after a failed switchover. After a successful one the server is a replica, and the rejected
-/// write is ignored.
-const RESTORE_TERM: &str = r#"redis.pcall("SET", KEYS[1], ARGV[1]) return "OK""#;
+/// writes are ignored. The first changes nothing, but exempts the second from `maxmemory`.
+const RESTORE_TERM: &str =
+    r#"redis.pcall("PERSIST", KEYS[1]) redis.pcall("SET", KEYS[1], ARGV[1]) return "OK""#;
 
 fn proxy<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a ServiceFacts<'a>> {
     service.children.get(&parts::known_name("proxy"))

@@ -177,7 +177,7 @@ fn task(step: &ProcedureStep) -> (MemberId, Vec<String>) {
 
 /// The commands that write a term durably, so that a power loss cannot leave all members ineligible for promotion.
 fn written(term: &str) -> Vec<String> {
-    let set = format!("SET muster:master {term}");
+    let set = format!("EVAL {} 1 muster:master {term}", super::master::SET_TERM);
     ["CONFIG SET appendfsync always", &set, "CONFIG SET appendfsync everysec"].map(str::to_owned).to_vec()
 }
 
@@ -318,8 +318,10 @@ fn a_master_takes_no_write_before_its_term_is_in_its_data() {
     // The term is written without waiting for replicas, because it would then race with client writes.
     let spec = SPEC.replace("}", r#","min_replicas":1}"#);
     let words = told(&spec).1.join(", ");
-    let order = "min-replicas-to-write 0, REPLICAOF NO ONE, SET muster:master 5 2, CONFIG SET min-replicas-to-write 1";
-    assert!(words.contains(order), "{words}");
+    let set = &written("5 2")[1];
+    let order =
+        format!("min-replicas-to-write 0, REPLICAOF NO ONE, {set}, CONFIG SET min-replicas-to-write 1");
+    assert!(words.contains(&order), "{words}");
 }
 
 #[test]
@@ -622,7 +624,7 @@ fn a_term_is_written_only_by_a_master_that_takes_writes() {
     };
     assert!(is_written(&|_| ()));
     assert!(!is_written(&|seen| seen.writes = Some(false)));
-    assert!(!is_written(&|seen| drop(seen.facts.insert(FULL.to_owned(), "yes".to_owned()))));
+    assert!(is_written(&|seen| drop(seen.facts.insert(FULL.to_owned(), "yes".to_owned()))));
 }
 
 #[test]

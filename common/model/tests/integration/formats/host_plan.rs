@@ -263,6 +263,7 @@ fn member(member: u64, run: Run, rendered: Rendered) -> MemberPlan {
         class: None,
         disk_limit: None,
         disk_class: None,
+        raised_memory: None,
         hash: Once::default(),
         links: Default::default(),
     }

@@ -35,7 +35,11 @@ fn a_switchover_starts_a_term() {
         let TaskKind::Act { act: Act::Resp(resp) } = &task.what else { panic!("{task:?}") };
         let words: Vec<String> = resp.calls.iter().map(|call| call.words.join(" ")).collect();
         // `WAIT` comes after the last write, and before writes are paused.
-        let order = ["SET muster:master 4 3", "WAIT 2 300", "FAILOVER TO 172.31.10.3 6379 TIMEOUT 3000"];
+        let order = [
+            written("4 3")[1].clone(),
+            "WAIT 2 300".into(),
+            "FAILOVER TO 172.31.10.3 6379 TIMEOUT 3000".into(),
+        ];
         assert_eq!(words[..3], order);
         assert!(words[3].contains("pcall") && words[3].ends_with("1 muster:master 4 1"), "{words:?}");
         assert_eq!(words[4..], ["CLIENT KILL USER app"], "sessions that no proxy watches any more");

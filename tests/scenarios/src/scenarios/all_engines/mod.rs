@@ -14,6 +14,7 @@ pub mod one_writer;
 pub mod outside;
 pub mod platform;
 pub mod power_cuts;
+pub mod readers;
 pub mod rollback;
 pub mod singles;
 pub mod unreachable_host;

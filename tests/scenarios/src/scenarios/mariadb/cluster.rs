@@ -110,6 +110,7 @@ pub const SCENARIOS: &[Scenario] = &[
     super::quorum_loss::HISTORIES,
     crate::scenarios::security::removed_user::MARIADB,
     crate::scenarios::all_engines::drills::MARIADB,
+    crate::scenarios::all_engines::readers::MARIADB,
     Scenario {
         name: "mariadb-secret-rotate",
         what: "MariaDB's passwords are rotated under writes: open sessions continue, and the old password is rejected",

@@ -16,13 +16,16 @@ use crate::specs;
 use crate::suite::{Effect, Scenario};
 use crate::witnesses::{Witnesses, longest_pause};
 
-pub const SCENARIOS: &[Scenario] = &[Scenario {
-    name: "postgres-fenced",
-    what: "a primary whose host is partitioned or frozen in seven ways is fenced, without a lost write or two concurrent primaries",
-    runs: 3,
-    act: fenced,
-    ..Scenario::DEFAULT
-}];
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "postgres-fenced",
+        what: "a primary whose host is partitioned or frozen in seven ways is fenced, without a lost write or two concurrent primaries",
+        runs: 3,
+        act: fenced,
+        ..Scenario::DEFAULT
+    },
+    crate::scenarios::all_engines::readers::POSTGRES,
+];
 
 pub const OLD_AGENT: &[Scenario] = &[Scenario {
     name: "fence-old-agent",

@@ -2,5 +2,6 @@
 
 pub mod cluster;
 pub mod fenced;
+pub mod full;
 pub mod interrupted_reshard;
 pub mod replicated;

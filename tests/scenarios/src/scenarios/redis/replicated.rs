@@ -111,6 +111,7 @@ pub const SCENARIOS: &[Scenario] = &[
         ..Scenario::DEFAULT
     },
     crate::scenarios::all_engines::drills::REDIS_REPLICATED,
+    super::full::SCENARIO,
 ];
 
 /// Differs from the cluster's name, because a cluster cannot change to this mode.

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use super::Replicated;
 use super::process::{HandOver, Process, Role};
 use super::rows::Content;
-use super::script::BUSY;
+use super::script::{BUSY, OOM};
 use crate::engines::{EngineResponse, Moment, REPLICATED, links, no, yes};
 use crate::host::FakeHost;
 
@@ -92,7 +92,11 @@ impl Replicated {
                 Ok(if beats == 0 { Value::Null } else { json!(beats.to_string()) })
             }
             // Probes cannot change the model, so `write` adds the heartbeats on a timer.
+            ["INCR", "muster:beat"] if self.processes[&member].is_full(now) => {
+                self.may_write(member, now).and_then(|()| Err(OOM.to_owned()))
+            }
             ["INCR", "muster:beat"] => self.may_write(member, now).map(|()| json!(self.beats(member))),
+            ["EVAL", _, "1", "muster:beat"] => Ok(json!("OK")),
             ["SET", "muster:beat", "1"] => self.may_write(member, now).map(|()| json!("OK")),
             _ => Err(format!("ERR not simulated: {}", words.join(" "))),
         }
@@ -163,7 +167,7 @@ impl Replicated {
                 self.min_replicas = count.parse().map_err(|_| "ERR not a number")?;
                 ok()
             }
-            ["SET", "muster:master", term] => {
+            ["EVAL", script, "1", "muster:master", term] if script.starts_with("#!lua flags=allow-oom\n") => {
                 self.may_write(member, now)?;
                 if let Some(planned) = self.processes.get_mut(&member).and_then(|p| p.promotion.take()) {
                     let checked = self.check_loss(moment, member, planned);
