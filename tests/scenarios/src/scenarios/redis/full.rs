@@ -89,7 +89,7 @@ fn raise(platform: &Platform, primary: &MemberView, replica: &MemberView) -> Res
     host.kill()?;
     let path =
         platform.write_spec("more.yaml", &spec(platform, specs::REDIS, 1).replace("128MiB", "256MiB"))?;
-    wait("the apply", SOON, || platform.cli.run(&["--yes", "apply", "--no-wait", &path.to_string_lossy()]))?;
+    wait("the apply", SOON, || platform.cli.run(&["--yes", "apply", "--detach", &path.to_string_lossy()]))?;
     let begin = now_ms();
     wait("a write", Duration::from_secs(30), || {
         let reply = cli(platform, primary, &["SET", "note", "1"])?;
