@@ -39,8 +39,8 @@ fn a_release_whose_migration_does_not_fit_is_refused() {
         let refusals = plan_of(&world, &spec(web("web:2", &large))).refusals;
         let [refusal] = &refusals[..] else { panic!("{refusals:?}") };
         assert_eq!(refusal.path, "services.web.jobs.migrate");
-        assert!(refusal.message.contains("3840M free, 4G needed"), "{refusal:?}");
-        assert!(refusal.help.contains("`services.web.jobs.migrate.resources.memory` to at most 3840M"));
+        assert!(refusal.message.contains("3840MiB free, 4GiB needed"), "{refusal:?}");
+        assert!(refusal.help.contains("`services.web.jobs.migrate.resources.memory` to at most 3840MiB"));
         // An outage does not make it a refusal.
         world.down(1);
         assert_eq!(plan_of(&world, &spec(web("web:2", &small()))).refusals, []);
@@ -71,7 +71,7 @@ fn a_deploy_is_refused_once_its_migration_no_longer_fits() {
         deploy_refusal(&world.state, &deploy, world.now)
     };
     assert_eq!(deployable(&small()), None);
-    assert!(deployable(&json!({ "run": "before-rollout" })).unwrap().contains("3840M free, 4G needed"));
+    assert!(deployable(&json!({ "run": "before-rollout" })).unwrap().contains("3840MiB free, 4GiB needed"));
 }
 
 #[test]
