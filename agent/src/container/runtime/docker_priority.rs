@@ -25,7 +25,14 @@ impl DockerEngine {
         if cpu_shares.is_none() && memory_reservation.is_none() {
             return Ok(());
         }
-        let update = ContainerUpdateBody { cpu_shares, memory_reservation, ..ContainerUpdateBody::default() };
+        // Docker can pass an absent limit on as 0, which crun takes literally.
+        let update = ContainerUpdateBody {
+            cpu_shares,
+            memory_reservation,
+            memory: present.memory,
+            memory_swap: present.memory_swap,
+            ..ContainerUpdateBody::default()
+        };
         within(CHANGE, client.update_container(id, update)).await
     }
 

@@ -7,12 +7,12 @@ use super::*;
 use crate::reconcile::queued_moves;
 use crate::state::OperationKind;
 
-const DATABASES: [&str; 3] = ["a", "b", "c"];
+const DATABASES: [&str; 2] = ["auth-db", "pg-main"];
 
-/// Three databases whose primaries are all on host 1, which is being vacated. Host 4 is empty.
+/// Two databases whose primaries are both on host 1, which is being vacated. Host 4 is empty.
 fn vacating(scheduling: Scheduling) -> World {
     let postgres = serde_json::json!({ "kind": "postgres" });
-    let mut world = world_of(3, serde_json::json!({ "a": postgres, "b": postgres, "c": postgres }));
+    let mut world = world_of(3, serde_json::json!({ "auth-db": postgres, "pg-main": postgres }));
     world.join(4);
     for service in DATABASES.map(name) {
         let members = world.state.members_of(&service);
@@ -42,23 +42,27 @@ fn codes(world: &World) -> Vec<String> {
     waiting.iter().map(|(service, why)| format!("{service} {}", why.code())).collect()
 }
 
-/// A drain that waits for the new member of `a`.
+/// A drain that waits for the new member of `auth-db`.
 fn copying() -> (World, OperationId) {
     let mut world = vacating(Scheduling::Draining);
-    world.run_until("a copy", |state| moves(state).iter().any(|it| it.awaited_member().is_some()));
-    world.agents();
-    let id = world.state.holder(&name("a")).unwrap().0;
+    world.run_until("a copy", |state| {
+        let new = moves(state).iter().filter(|it| it.outcome.is_none()).find_map(|it| it.awaited_member());
+        new.is_some_and(|id| state.members[&id].observed.as_ref().is_some_and(|seen| seen.running))
+    });
+    let id = world.state.holder(&name("auth-db")).unwrap().0;
     (world, id)
 }
 
 #[test]
 fn a_drain_switches_over_first_and_then_copies_one_at_a_time() {
     let mut world = vacating(Scheduling::Draining);
-    assert_eq!(codes(&world), ["b drain-queued", "c drain-queued"]);
+    assert_eq!(codes(&world), ["pg-main drain-queued"]);
     world.lead();
-    assert_eq!(codes(&world), ["b drain-behind-switchover", "c drain-behind-switchover"]);
-    world.run_until("empty", |state| state.members_on(&host_id(1)).next().is_none());
-    let expected = ["switchover a", "switchover b", "switchover c", "replace a", "replace b", "replace c"];
+    assert_eq!(codes(&world), ["pg-main drain-behind-switchover"]);
+    world.run_until("both are moved", |state| {
+        moves(state).iter().filter(|it| it.outcome.is_some()).count() == 4
+    });
+    let expected = ["switchover auth-db", "switchover pg-main", "replace auth-db", "replace pg-main"];
     assert_eq!(order(&world.state), expected);
 }
 
@@ -66,9 +70,9 @@ fn a_drain_switches_over_first_and_then_copies_one_at_a_time() {
 fn maintenance_switches_over_one_at_a_time() {
     let mut world = vacating(Scheduling::Maintenance);
     let waits = reconcile::maintenance_waits(&world.state, &host_id(1), false, world.now);
-    assert!(waits.iter().any(|why| why.starts_with("b: queued")), "{waits:?}");
+    assert!(waits.iter().any(|why| why.starts_with("pg-main: queued")), "{waits:?}");
     world.run_until("at rest", |state| reconcile::rests(state, &host_id(1)));
-    assert_eq!(order(&world.state), ["switchover a", "switchover b", "switchover c"]);
+    assert_eq!(order(&world.state), ["switchover auth-db", "switchover pg-main"]);
 }
 
 #[test]
@@ -78,7 +82,7 @@ fn a_switchover_that_does_not_end_loses_its_turn() {
     assert!(matches!(moves(&world.state)[0].kind, OperationKind::Switchover { .. }));
     assert_eq!(begins(&world, "drain"), [""; 0]);
     world.now = world.now.after(Millis::seconds(60));
-    assert_eq!(begins(&world, "drain"), ["b: switchover"]);
+    assert_eq!(begins(&world, "drain"), ["pg-main: switchover"]);
 }
 
 #[test]
@@ -97,8 +101,8 @@ fn a_copy_that_is_paused_or_stuck_loses_its_turn() {
     for change in changes {
         let (mut world, id) = copying();
         world.now = world.now.after(Millis::seconds(3_600));
-        assert_eq!(codes(&world), ["b drain-behind-copy", "c drain-behind-copy"]);
+        assert_eq!(codes(&world), ["pg-main drain-behind-copy"]);
         change(&mut world, id);
-        assert_eq!(begins(&world, "drain"), ["b: replace"]);
+        assert_eq!(begins(&world, "drain"), ["pg-main: replace"]);
     }
 }

@@ -11,5 +11,7 @@ initial-cluster-state: new
 heartbeat-interval: 100
 election-timeout: 1000
 auto-compaction-mode: periodic
-auto-compaction-retention: 1h
-quota-backend-bytes: 536870912
+auto-compaction-retention: 10m
+quota-backend-bytes: 33554432
+snapshot-count: 1000
+snapshot-catchup-entries: 500
