@@ -49,3 +49,62 @@ fn is_needed(state: &State, member: &Member) -> bool {
         _ => others == 0,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use muster_model::plan::Ask;
+    use serde_json::json;
+
+    use super::*;
+    use crate::state::command::CommandKind;
+    use crate::state::format::FORMAT_5;
+    use crate::tests::{World, name, spec};
+
+    fn commands(state: &State, member: &Member) -> Vec<String> {
+        let argv = |spec: ProbeSpec| match spec.probe.ask {
+            Ask::Exec { argv } => Some(argv.join(" ")),
+            _ => None,
+        };
+        probes(state, member).into_iter().filter_map(argv).collect()
+    }
+
+    #[test]
+    fn a_replica_is_needed_by_its_switchover_or_as_the_last_member() {
+        let mut world = World::with_postgres();
+        let service = name("pg-main");
+        let needed = |state: &State| -> Vec<u32> {
+            let members = state.members_of(&service).into_iter();
+            members.filter(|(_, (_, row))| is_needed(state, row)).map(|(slot, _)| slot).collect()
+        };
+        assert_eq!(needed(&world.state), [0; 0]);
+        let mut alone = world.state.clone();
+        for slot in [1, 2] {
+            let (id, _) = world.state.members_of(&service)[&slot];
+            alone.members.get_mut(id).unwrap().observed = None;
+        }
+        assert_eq!(needed(&alone), [3]);
+        let kind = OperationKind::Switchover { to: Some(2) };
+        world.must(CommandKind::StartOperation { service: service.clone(), kind, seen: None });
+        assert_eq!(needed(&world.state), [2]);
+    }
+
+    #[test]
+    fn redis_gets_a_higher_maxmemory_before_its_update_and_never_a_lower_one() {
+        let cache = |mib: u32| {
+            spec(
+                json!({ "cache": { "kind": "redis", "mode": "single", "resources": { "memory": format!("{mib}MiB") } } }),
+            )
+        };
+        let mut world = World::new(1);
+        world.apply_spec(&cache(200));
+        world.run_until("a rendering", |state| state.members.values().any(|row| row.rendering.is_some()));
+        let mut after = |mib, format| {
+            world.apply_spec(&cache(mib));
+            let mut state = world.state.clone();
+            state.format = format;
+            commands(&state, state.members.values().next().unwrap())
+        };
+        assert!(after(400, FORMAT_6)[0].ends_with(&format!(" {} {}", 240 << 20, 400 << 20)));
+        assert_eq!([after(500, FORMAT_5), after(200, FORMAT_6), after(100, FORMAT_6)].concat(), [""; 0]);
+    }
+}

@@ -140,3 +140,26 @@ fn check(expectations: &[&str]) -> Check {
     lines.extend(expectations.iter().map(|expectation| format!("tcp-check expect {expectation}")));
     Check::Lines(lines)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::golden::child_of;
+    use crate::kind::correction::withhold;
+
+    #[test]
+    fn a_proxy_without_the_correction_keeps_its_released_read_port() {
+        let current = child_of(r#"{"kind":"redis","mode":"replicated","defaults":2}"#, "proxy").render(0);
+        let released = withhold(&[&READ_REPLICAS], &current, &current);
+        assert!(READ_REPLICAS.is_added(&released, &current));
+        let config = &released.files[0].content;
+        for line in [
+            r#""write:primary:write: read:member:read: write-tls:primary:write: read-tls:member:read:""#,
+            "lua.wait read if { nbsrv(read) eq 0 }\n    balance leastconn\n",
+            "lua.wait read-tls if { nbsrv(read-tls) eq 0 }\n    balance leastconn\n",
+            "QUIT\\r\\n\"\n    tcp-check expect rstring role:master|master_link_status:up\n    server ",
+        ] {
+            assert!(config.contains(line), "{line} is missing in {config}");
+        }
+    }
+}
