@@ -87,6 +87,8 @@ muster_model::reasons! {
     "redis-already-shard-primary" fn already_shard_primary(member: &str) => "{member} is already the primary of its shard";
     "redis-not-in-sync" fn not_in_sync(member: &str) => "{member} is not in sync with its primary";
     "redis-term-not-written" fn term_not_written(member: &str) => "the current term has not been written to {member} yet";
+    "redis-stale-link" fn stale_link(member: &str) =>
+        "waiting for the primary to close an earlier connection of {member}";
     "redis-replica-required" fn replica_required() =>
         "a replicated service needs at least two members: a primary and a replica";
     "redis-not-scalable-by-count" fn not_scalable_by_count() =>

@@ -13,6 +13,8 @@ use crate::kind::{MemberFacts, progress};
 pub const CONFIRMED: &str = "confirmed";
 /// A primary's fact: the progress of the full sync that it is sending, as text.
 pub const COPY: &str = "copy";
+/// A primary's fact: the addresses that it lists more than once, separated by commas. Absent if there are none.
+const LISTED_TWICE: &str = "listed-twice";
 /// Lines of `INFO` that describe a replica: one for each possible member, and some for connections that are being closed.
 const LINES: usize = 8;
 /// A replica that has not acknowledged anything for more seconds is not in sync.
@@ -61,6 +63,14 @@ pub fn observe_primary(seen: &mut Observed, info: &Value) {
     let mut confirmed: Vec<String> = lines.iter().filter_map(in_sync).map(|ip| ip.to_string()).collect();
     confirmed.sort();
     seen.facts.insert(CONFIRMED.to_owned(), confirmed.join(","));
+    let addresses: Vec<&str> = lines.iter().filter_map(|line| part(line, "ip")).collect();
+    let is_repeated =
+        |address: &String| addresses.iter().filter(|other| **other == address.as_str()).count() > 1;
+    confirmed.dedup();
+    confirmed.retain(is_repeated);
+    if !confirmed.is_empty() {
+        seen.facts.insert(LISTED_TWICE.to_owned(), confirmed.join(","));
+    }
     if lines.iter().any(|line| part(line, "state") != Some("online")) {
         seen.facts.extend(sent(info).map(|text| (COPY.to_owned(), text)));
     }
@@ -106,6 +116,13 @@ pub fn observe_receiving(seen: &mut Observed, info: &Value) {
 /// Whether the primary was asked about its replicas, and does not list the one at this address as in sync.
 pub fn denies(primary: &MemberFacts, replica: Ipv4Addr) -> bool {
     primary.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(CONFIRMED) && !confirms(seen, replica))
+}
+
+/// Whether the primary still has the connection of a replica that lost power and has returned. Until `repl-timeout` has
+/// closed it, `FAILOVER` waits for that connection, and pauses writes in vain.
+pub fn has_stale_link(primary: &MemberFacts, replica: Ipv4Addr) -> bool {
+    let listed = primary.seen.as_ref().and_then(|seen| seen.facts.get(LISTED_TWICE));
+    listed.is_some_and(|list| list.split(',').any(|address| address.parse() == Ok(replica)))
 }
 
 /// Whether this report of a primary lists the replica at this address as in sync.

@@ -108,6 +108,9 @@ pub fn switchover(service: &ServiceFacts<'_>, settings: &Settings, to: Option<u3
     if !in_sync(candidate, leader, settings) {
         return Err(reason::not_in_sync(&slot_name(service, slot)));
     }
+    if replicas::has_stale_link(leader, term::address(candidate, settings)) {
+        return Err(reason::stale_link(&slot_name(service, slot)));
+    }
     let term = term::recorded(service).filter(|term| term::reported(leader) == Some(*term));
     let Some(term) = term else {
         return Err(reason::term_not_written(&slot_name(service, leader.slot)));

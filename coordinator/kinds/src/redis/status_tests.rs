@@ -137,6 +137,14 @@ fn a_replica_is_in_sync_only_if_its_primary_confirms_it() {
 }
 
 #[test]
+fn a_switchover_waits_while_the_primary_has_an_earlier_connection_of_its_target() {
+    let more = json!({ "slave0": IN_SYNC.replace("lag=0", "lag=20"), "slave1": IN_SYNC });
+    let pair = Pair::of(primary(&more), replica(&json!({})));
+    assert_eq!(pair.health(0), (HealthWord::Healthy, Vec::new()));
+    assert_eq!(Redis.switchover(&pair.after(0), Some(2)).err(), Some(reason::stale_link("cache/2")));
+}
+
+#[test]
 fn a_backup_that_fetches_an_rdb_file_is_not_a_full_sync() {
     let sending = json!({ "slave1": "ip=172.31.10.9,port=0,state=wait_bgsave,offset=0,lag=0",
         "current_save_keys_processed": "2500", "current_save_keys_total": "10000", "rdb_current_bgsave_time_sec": "50" });
