@@ -28,10 +28,11 @@ pub fn record(
     state: &mut State,
     id: &HostId,
     boot: &BootId,
-    report: Option<&DiskReport>,
+    report: &Option<Box<DiskReport>>,
     forecast: Option<Forecast>,
     meta: LogMeta,
 ) -> Result<(), Refusal> {
+    let report = report.as_deref();
     let host = state.hosts.get(id).ok_or_else(|| unknown("host", id))?;
     require_current_boot(host, boot)?;
     let before = host.disk.clone().unwrap_or_default();

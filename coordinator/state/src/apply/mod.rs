@@ -40,6 +40,8 @@ mod volume_copy;
 
 use std::sync::Arc;
 
+use self::disk::record as disk;
+use self::images::apply_spec as apply_pinned;
 use self::operation::answer;
 use self::security::create_token;
 use crate::state::format::REASONS_FORMAT;
@@ -112,9 +114,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::HostFacts { host, boot, facts, engine, conditions } => {
             host::facts(state, host, boot, facts, *engine, conditions, meta)?;
         }
-        Kind::HostDisk { host, boot, report, forecast } => {
-            disk::record(state, host, boot, report.as_deref(), *forecast, meta)?;
-        }
+        Kind::HostDisk { host, boot, report, forecast } => disk(state, host, boot, report, *forecast, meta)?,
         Kind::AwaitReports(awaited) => state.awaited.clone_from(awaited),
         Kind::HostInventory { host, found } => host::inventory(state, host, found.as_deref(), meta)?,
         Kind::AdoptService(found) => adopt::service(state, found, meta)?,
@@ -124,9 +124,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
         Kind::RemoveHost { host } => host::remove(state, host, meta)?,
         Kind::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,
-        Kind::ApplyPinnedSpec { spec, yaml, at, pins } => {
-            images::apply_spec(state, (spec, yaml, *at), pins, meta)?;
-        }
+        Kind::ApplyPinnedSpec { spec, yaml, at, pins } => apply_pinned(state, (spec, yaml, *at), pins, meta)?,
         Kind::PinImage { service, revision, replaces, pin } => {
             images::pin(state, service, *revision, replaces.as_ref(), pin, meta)?;
         }

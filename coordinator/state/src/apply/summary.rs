@@ -92,9 +92,7 @@ pub fn of(what: &Kind) -> String {
         Kind::Notify(_) => "update notifications".to_owned(),
         Kind::DrillSchedule(change) => format!("step of scheduled drill {}", change.name),
         Kind::RunJob { service } => format!("run job {service}"),
-        Kind::FreeBlocks { network, host } => {
-            format!("free the blocks of host {host} in network {network}")
-        }
+        Kind::FreeBlocks { network, host } => format!("free the blocks of host {host} in network {network}"),
         Kind::GiveBlock { host, block } => format!("give block {} to host {host}", block.net),
         Kind::ReleaseBrake => "release the brake".to_owned(),
         Kind::Audit { action } => action.chars().take(1_000).collect(),
