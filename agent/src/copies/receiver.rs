@@ -18,7 +18,7 @@ use crate::storage::copy::decode::decode;
 use crate::storage::copy::keep::Owner;
 use crate::storage::copy::remove;
 use crate::storage::copy::scan::Listings;
-use crate::storage::copy::space::Reserve;
+use crate::storage::copy::space::{Reserve, until_no_space};
 use crate::storage::copy::store::{Pending, Store};
 
 /// The copy is checked this often while no request arrives.
@@ -119,8 +119,15 @@ impl Receiver {
                 let prepared = self.with(move |session| session.prepare(sequence, bytes, files)).await;
                 protocol::write(&mut stream, &prepared.as_ref().map(|(compares, _)| compares)).await?;
                 let (has_files, trees) = prepared?;
-                let outcome =
-                    rsync::receive(&self.state, stream, &trees, sequence.is_none() && !has_files).await;
+                let is_empty = sequence.is_none() && !has_files;
+                let received = tokio::select! {
+                    outcome = rsync::receive(&self.state, stream, &trees, is_empty) => Ok(outcome),
+                    problem = until_no_space(&trees) => Err(problem),
+                };
+                if received.is_err() {
+                    self.with(|session| Ok(remove(&session.open()?.incoming())?)).await?;
+                }
+                let outcome = received.unwrap_or_else(|problem| Err(io::Error::other(problem.to_string())));
                 self.with(|session| Ok(session.transfer.replace(outcome))).await?;
             }
             Request::Accept { listings } => {

@@ -1,3 +1,5 @@
+//! The cause of a full disk, for each pattern of growth.
+
 use Class::{App, Background, Control, Engine};
 
 use super::*;

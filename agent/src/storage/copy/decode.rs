@@ -73,7 +73,7 @@ pub fn decode(input: &mut impl Read, root: &Path, reserve: Reserve) -> Result<De
                 }
                 // Applying a patch can take its size again.
                 if let bytes @ 1.. = decoded.patches.values().map(Patch::bytes).sum::<u64>() {
-                    Reserve::Minimal.for_write(bytes).check(root, bytes, 0)?;
+                    Reserve::Minimal.check(root, bytes, 0)?;
                 }
                 return Ok(Decoded { volumes, commits, ..decoded });
             }

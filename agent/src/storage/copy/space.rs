@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use muster_model::plan::{COPY_RESERVE_PERCENT, CopyProblem};
 use rustix::fs::{StatVfs, statvfs};
@@ -47,7 +48,7 @@ impl Reserve {
     /// # Errors
     /// They do not, or the file system returns an error.
     pub fn check(self, path: &Path, needed: u64, files: u64) -> Result<(), CopyProblem> {
-        let available = self.available(&statvfs(path).map_err(io::Error::from)?, files);
+        let available = self.for_write(needed).available(&statvfs(path).map_err(io::Error::from)?, files);
         if needed > available { Err(CopyProblem::NoSpace { needed, available }) } else { Ok(()) }
     }
 
@@ -67,6 +68,18 @@ impl Reserve {
             return 0;
         }
         disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(kept(bytes, reserve(bytes), MINIMAL_BYTES))
+    }
+}
+
+/// Returns once a transfer that only rsync can measure must end. Files can grow while they are sent.
+pub async fn until_no_space(path: &Path) -> CopyProblem {
+    let free = || statvfs(path).map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+    let before = free();
+    loop {
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        if let Err(problem) = Reserve::Minimal.for_write(before.saturating_sub(free())).check(path, 1, 1) {
+            return problem;
+        }
     }
 }
 

@@ -30,6 +30,7 @@ fn a_refresh_fails_and_its_workers_are_removed() {
     let (mut services, settings) = (database(), json!({ "verify": "never" }));
     let mut world = backed_up("pg-main", &services, &settings);
     services["auth-db"] = json!({ "kind": "postgres", "copy_of": "pg-main" });
+    services["muster-backup"] = json!({ "kind": "backup", "image": "muster/backup:3" });
     world.apply_with_backups(&services, &settings);
     world.run_for(Millis::seconds(60));
     let before = ids(&world.state, "auth-db");

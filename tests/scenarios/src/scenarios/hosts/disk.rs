@@ -54,10 +54,8 @@ pub fn prepare(platform: &Platform) -> Result<()> {
 
 /// Moves Muster's data to a small file system. Call it before there are members.
 pub fn small_disk(host: &Host) -> Result<()> {
-    if exec(host, &["cat", "/proc/mounts"])?
-        .lines()
-        .any(|line| line.starts_with("/dev/loop") && line.contains(DISK))
-    {
+    let size = exec(host, &["df", "-m", "--output=size", DISK])?;
+    if size.split_whitespace().last().context("no size")?.parse::<u64>()? <= DISK_MIB {
         return Ok(());
     }
     let units = ["muster-agent", "muster-coordinator"];
