@@ -76,8 +76,9 @@ fn running(platform: &Platform) -> Result<()> {
     let (_, host) = platform.leader(platform.settings.service.as_str())?;
     let mut expected = Vec::new();
     for (kind, settings) in [("postgres", "8192 268435456 536870912"), ("etcd", "12288 67108864 134217728")] {
-        let members = before.services.iter().filter(|it| it.kind.as_str() == kind).flat_map(|it| &it.members);
-        let member = members.into_iter().find(|it| it.host.as_str() == host.name()).context("no member")?;
+        let mut members =
+            before.services.iter().filter(|it| it.kind.as_str() == kind).flat_map(|it| &it.members);
+        let member = members.find(|it| it.host.as_str() == host.name()).context("no member")?;
         let id = container(&host, member)?;
         host.docker(&["update", "--cpu-shares=1024", "--memory-reservation=8m", &id], SOON)?;
         expected.push((id, settings));
