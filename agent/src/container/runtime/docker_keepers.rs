@@ -54,6 +54,11 @@ fn name(reference: &str) -> String {
     format!("muster-keep-{:016x}", mark_of(&reference))
 }
 
+/// An image can declare a relative `VOLUME`, but a tmpfs needs an absolute path.
+fn absolute(path: &str) -> String {
+    format!("/{}", path.trim_matches('/'))
+}
+
 impl DockerEngine {
     /// This host's keepers.
     ///
@@ -97,7 +102,7 @@ impl DockerEngine {
             network_mode: Some("none".to_owned()),
             mounts: Some(vec![launcher]),
             // Docker would otherwise copy the image's files there into anonymous volumes.
-            tmpfs: Some(volumes.iter().map(|path| (path.clone(), "size=4k".to_owned())).collect()),
+            tmpfs: Some(volumes.iter().map(|path| (absolute(path), "size=4k".to_owned())).collect()),
             log_config: Some(HostConfigLogConfig { typ: Some("none".to_owned()), config: None }),
             ..HostConfig::default()
         };

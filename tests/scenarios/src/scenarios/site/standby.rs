@@ -132,6 +132,12 @@ fn sent_mib(host: &Host) -> Result<u64> {
     Ok(counters.trim().parse::<u64>()? >> 20)
 }
 
+fn used_mib(host: &Host) -> Result<u64> {
+    let script =
+        "sync; df -BM --output=used /var/lib/muster /var/lib/docker | awk '{ sum += $1 } END { print sum }'";
+    Ok(exec(host, &["sh", "-ec", script])?.trim().parse()?)
+}
+
 /// Two rounds of maintenance move the app to its standby and back without copying it again. A drain leaves nothing either.
 fn maintenance(platform: &Platform) -> Result<Value> {
     shell(platform, "notes", &format!("dd if=/dev/urandom of=/data/large bs=1M count={LARGE_MIB} 2>&1"))?;
@@ -139,6 +145,15 @@ fn maintenance(platform: &Platform) -> Result<Value> {
     fresh_standby(platform, "notes")?;
     let (hosts, mut log) = (platform.hosts()?, shell(platform, "notes", "md5sum /data/large")?);
     let sent = || hosts.iter().map(sent_mib).sum::<Result<u64>>();
+    let used = || hosts.iter().map(used_mib).sum::<Result<u64>>();
+    let used_before = used()?;
+    // The app's host loses power as soon as the app has left. That resets its counter.
+    let first = place_of(platform, "notes")?.0;
+    platform.cli.run(&["--yes", "host", "maintenance", first.name()])?;
+    first.kill().and_then(|()| first.start())?;
+    platform.cli.run(&["--yes", "host", "uncordon", first.name()])?;
+    settle(platform)?;
+    fresh_standby(platform, "notes")?;
     let before = sent()?;
     for host in hosts.iter().chain(&hosts) {
         shell(platform, "notes", &format!("echo {} >>/data/rounds", host.name()))?;
@@ -149,15 +164,16 @@ fn maintenance(platform: &Platform) -> Result<Value> {
     }
     fresh_standby(platform, "notes")?;
     let sent = sent()? - before;
-    no_leftovers(platform)?;
-    ensure!(sent < LARGE_MIB, "{sent} MiB were sent");
+    let (is_clean, grown) = (no_leftovers(platform), used()?.saturating_sub(used_before));
+    is_clean.with_context(|| format!("{grown} MiB more are used"))?;
+    ensure!(sent < LARGE_MIB && grown < LARGE_MIB / 2, "{sent} MiB were sent, and {grown} MiB more are used");
     let own = place_of(platform, "notes")?.0;
     platform.cli.run(&["--yes", "host", "drain", own.name()])?;
     let is_clean = armed(platform).and_then(|_| no_leftovers(platform));
     platform.cli.run(&["--yes", "host", "uncordon", own.name()])?;
     let found = shell(platform, "notes", "md5sum /data/large; cat /data/rounds; rm /data/large")?;
     ensure!(found == log, "{log} became {found}");
-    is_clean.map(|()| json!({ "sent_mib": sent }))
+    is_clean.map(|()| json!({ "sent_mib": sent, "grown_mib": grown }))
 }
 
 /// The standby's host stays off in its maintenance until another host has the standby.

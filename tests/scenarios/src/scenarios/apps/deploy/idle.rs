@@ -28,7 +28,7 @@ fn job_fit(project: &Project<'_>) -> Result<()> {
 fn system_prune(project: &Project<'_>) -> Result<()> {
     let job = "{ image: 'muster/busybox:1.35', command: ['true'], schedule: '@yearly' }";
     project.create(&format!("idle: {{ {QUICK}, jobs: {{ report: {job} }} }}"), "v-one", SERVE)?;
-    project.edit("v-two", SERVE)?;
+    project.edit("v-two", &format!("{SERVE}\nVOLUME /cache"))?;
     project.admin("deploy idle", 0, "is deployed")?;
     project.admin("service stop idle", 0, "")?;
     let hosts = project.platform.hosts()?;
