@@ -3,7 +3,7 @@ import test_mariadb
 from lab import Lab, docker, wait
 from restriction_lab import Probes
 
-IMAGES = ["mariadb-10", "mariadb-11"]
+IMAGES = ["mariadb", "mariadb-11"]
 ROWS = "INSERT INTO big (padding) SELECT REPEAT('x', 1000) FROM seq_1_to_{}"
 WRITABLE = "SET SESSION TRANSACTION READ WRITE"
 READ_ONLY = "READ ONLY transaction"
@@ -55,4 +55,4 @@ class DiskFull(Lab):
         self.check([first, test_mariadb.Member(self, "mariadb-11", seed=first)])
 
     def test_a_single_server_of_the_first_release(self) -> None:
-        self.check([test_mariadb.Member(self, "mariadb-10", galera=False, defaults=1)])
+        self.check([test_mariadb.Member(self, "mariadb", galera=False, defaults=1)])

@@ -1,6 +1,4 @@
 """The restriction of a PostgreSQL service whose disk is running out."""
-import time
-
 import test_switchover
 from cluster import KINDS, PASSWORD, Cluster
 from lab import docker, wait
@@ -77,6 +75,15 @@ class DiskFull(Cluster):
         probes.lift()
         wait("a write", lambda: self.app(ROWS.format(1)) == "", 3)
 
+    def test_a_late_request_to_restrict_does_not_outlast_the_lift(self) -> None:
+        probes = self.probes[0]
+        probes.restrict()
+        late = probes.background("sh", "-c", "cd /run/postgresql/restriction; touch waiting; while [ -e wanted ]; do :; done; touch wanted")
+        wait("the late request", lambda: docker("exec", probes.container, "ls", "/run/postgresql/restriction/waiting"))
+        probes.lift()
+        late.communicate(timeout=10)
+        self.assertEqual(self.app(ROWS.format(1)), "")
+
     def test_a_pooler_keeps_no_outdated_default(self) -> None:
         self.proxy_port = self.leader.port
         self.probes[0].restrict()
@@ -85,7 +92,9 @@ class DiskFull(Cluster):
         docker("exec", self.newest, "perl", "-e", script, socket, 1)
         self.assertIn(READ_ONLY, self.app(ROWS.format(1), address=address))
         self.probes[0].lift()
-        time.sleep(0.5)
+        # The pooler learns of the change with the next statement, and undoes it for later clients.
+        wait("the change", lambda: self.app("SHOW default_transaction_read_only") == "off")
+        self.app("SELECT 1", address=address)
         self.assertIn(READ_ONLY, self.app(ROWS.format(1), address=address), "the reason for the script")
         docker("exec", self.newest, "perl", "-e", script, socket, 0)
-        self.assertEqual(self.app(ROWS.format(1), address=address), "")
+        self.assertEqual([self.app(ROWS.format(1), address=address) for _ in range(3)], [""] * 3)

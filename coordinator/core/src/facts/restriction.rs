@@ -1,7 +1,7 @@
 //! Which services must refuse to grow because a disk is running out (ADR 58).
 
 use muster_model::ids::{HostId, Name};
-use muster_model::observed::FileSystem;
+use muster_model::observed::{FileSystem, MemberSpace};
 use muster_model::reason::Reason;
 
 use super::disk_space::outgrown_hosts;
@@ -69,17 +69,27 @@ fn is_current(state: &State, member: &Member) -> bool {
 /// Whether something else has filled the disk of one host, while two other members are ready and have plenty of space.
 /// The service survives the loss of that member, and one host must not stop its writes.
 fn is_fault_of_host(state: &State, name: &Name, host: &HostId) -> bool {
-    let Some(report) = state.hosts.get(host).and_then(|row| row.disk.as_ref()).map(|it| &it.report) else {
-        return false;
+    let data = bytes_on(state, name, host);
+    // Only this host's sizes are current, so the others are assumed to have grown as much.
+    let has_space = |other: &HostId| {
+        let growth = data.saturating_sub(bytes_on(state, name, other));
+        disk(state, other).is_some_and(|disk| disk.free.saturating_sub(growth) >= disk.bytes / 5)
     };
-    let own = report.members.iter().filter(|space| state.members.of(name).any(|(id, _)| id == space.member));
-    let is_minor = |bytes: u64| disk(state, host).is_some_and(|disk| bytes < disk.bytes / 2);
-    let has_space = |row: &Member| disk(state, &row.host).is_some_and(|disk| disk.free >= disk.bytes / 5);
-    let is_sound =
-        |row: &Member| is_current(state, row) && row.seen().is_some_and(|seen| seen.ready) && has_space(row);
-    let others =
-        || state.members.of(name).map(|(_, row)| row).filter(|row| row.is_planned() && row.host != *host);
-    is_minor(own.map(|space| space.bytes()).sum()) && others().count() >= 2 && others().all(is_sound)
+    let is_sound = |row: &Member| {
+        is_current(state, row) && row.seen().is_some_and(|seen| seen.ready) && has_space(&row.host)
+    };
+    let members = state.members.of(name).map(|(_, row)| row);
+    let others: Vec<&Member> = members.filter(|row| row.is_planned() && row.host != *host).collect();
+    disk(state, host).is_some_and(|disk| data < disk.bytes / 2)
+        && others.len() >= 2
+        && others.into_iter().all(is_sound)
+}
+
+/// The size of a service's members on a host.
+fn bytes_on(state: &State, name: &Name, host: &HostId) -> u64 {
+    let all = state.hosts.get(host).and_then(|row| row.disk.as_ref()).map(|it| &it.report.members);
+    let own = all.into_iter().flatten().filter(|it| state.members.of(name).any(|(id, _)| id == it.member));
+    own.map(MemberSpace::bytes).sum()
 }
 
 /// The file system of a host's volumes.

@@ -67,8 +67,12 @@ fn other_files_on_one_host_stop_writes_only_if_the_other_members_cannot_continue
     assert!(
         status(&world.state).problems.iter().any(|it| it.summary.starts_with("pg-main is about to fill"))
     );
-    fill(&mut world, DATABASE, 2, 10, 70);
-    assert_eq!(asked(&world, DATABASE, RESTRICT).len(), 3);
+
+    let mut world = database();
+    for (slot, own, others) in [(1, 10, 0), (2, 10, 38), (3, 45, 41)] {
+        fill(&mut world, DATABASE, slot, own, others);
+    }
+    assert_eq!(asked(&world, DATABASE, RESTRICT).len(), 3, "the second disk is as full, and has not said so");
 }
 
 #[test]

@@ -22,6 +22,7 @@ INACTIVE, FAILED = 1, 70
 # InnoDB refreshes its list of transactions only after 0.1 s without a reader.
 POLL_SECONDS = 0.15
 PATIENCE_SECONDS = 4.0
+OVERLAP_SECONDS = 1.5
 FIRST_LOCKOUT_SECONDS = 5.0
 FREES = re.compile(r"\b(drop|truncate)\b", re.IGNORECASE)
 DELETES = re.compile(r"\bdelete\b", re.IGNORECASE)
@@ -191,6 +192,8 @@ def restrict(allowance: int) -> NoReturn:
         os._exit(0)
     deadline = time.monotonic() + PATIENCE_SECONDS
     while time.monotonic() < deadline:
+        if not WANTED.exists():
+            finish({"code": INACTIVE})
         with contextlib.suppress(FileNotFoundError):
             if abs(time.time() - STATUS.stat().st_mtime) < 2 * PATIENCE_SECONDS:
                 finish(json.loads(STATUS.read_text()))
@@ -198,23 +201,41 @@ def restrict(allowance: int) -> NoReturn:
     finish({"code": FAILED, "error": "timeout"})
 
 
-def lift() -> NoReturn:
-    WANTED.unlink(missing_ok=True)
-    status, deadline = {"code": FAILED, "since": time.time()}, time.monotonic() + 2 * PATIENCE_SECONDS
-    while not try_lock():
-        if time.monotonic() > deadline:
-            finish(status)
-        time.sleep(0.05)
-    STATUS.unlink(missing_ok=True)
+def withdraw(seconds: float, until: Callable[[], bool]) -> bool:
+    """Waits for a condition. The last `restrict` may still be starting, so its request is removed again and again."""
+    deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
-        with contextlib.suppress(Exception), contextlib.closing(connect()) as server:
+        WANTED.unlink(missing_ok=True)
+        if until():
+            return True
+        time.sleep(0.1)
+    return False
+
+
+def undo() -> bool:
+    try:
+        with contextlib.closing(connect()) as server:
             server.lift(is_deletion)
-            status["code"] = INACTIVE
-            # The probe prints this file from now on, and starts no interpreter.
-            LIFTED.write_text(json.dumps(status) + "\n")
-            Path(__file__).unlink()
-            break
+    except Exception as error:  # noqa: BLE001
+        log(f"the restriction could not be lifted: {type(error).__name__}")
         time.sleep(0.5)
+        return False
+    return True
+
+
+def lift() -> NoReturn:
+    status = {"code": FAILED, "since": time.time()}
+    if not withdraw(2 * PATIENCE_SECONDS, try_lock):
+        log("the restriction could not be lifted: its process has not ended")
+        finish(status)
+    STATUS.unlink(missing_ok=True)
+    if withdraw(PATIENCE_SECONDS, undo):
+        # The lock keeps a late `restrict` from starting over.
+        withdraw(OVERLAP_SECONDS, lambda: False)
+        status["code"] = INACTIVE
+        # The probe prints this file from now on, and starts no interpreter.
+        LIFTED.write_text(json.dumps(status) + "\n")
+        Path(__file__).unlink()
     finish(status)
 
 

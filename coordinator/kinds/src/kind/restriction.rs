@@ -96,7 +96,7 @@ pub fn probe(restricts: bool, ask: Ask) -> ProbeSpec {
     if restricts {
         parts::probe(RESTRICT, 2_000, 10_000, ask)
     } else {
-        parts::probe(LIFT, 30_000, 15_000, ask)
+        parts::probe(LIFT, 30_000, 20_000, ask)
     }
 }
 

@@ -50,7 +50,7 @@ const DISK: &str = "/var/lib/muster";
 const OTHER_FILES: &str = "/var/lib/muster/other-files";
 const OBJECT: &str = "/var/lib/muster/object";
 const FREE_MIB_MIN: u64 = 64;
-const BATCHES_MAX: usize = 200;
+const BATCHES_MAX: usize = 80;
 
 /// What the owner of the data asks for, through the proxies.
 #[derive(Clone, Copy)]
