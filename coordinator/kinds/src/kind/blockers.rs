@@ -16,12 +16,6 @@ pub const PROBE: &str = "monitor-readers";
 const WATCH_SECONDS: u64 = 15;
 const TIMEOUT_MS: u64 = 30_000;
 
-muster_model::reasons! {
-    "session-blocks" fn blocks(session: &str, age: Span, what: &str, service: &str, id: &str) =>
-        "{session}, open for over {age}, blocks {what}; to end it, run `muster top {service} --terminate {id}`";
-    "session-ended" fn ended(session: &str, why: &str) => "ended {session}, because {why}";
-}
-
 /// The last line of the probe's output.
 #[derive(Deserialize)]
 struct Report {
@@ -86,6 +80,12 @@ pub fn continuous(argv: &[&str]) -> ProbeSpec {
 pub fn probe(python: &str, script: &str, mut request: Value) -> ProbeSpec {
     request["seconds"] = json!(WATCH_SECONDS);
     continuous(&[python, "-I", "-c", script, &request.to_string()])
+}
+
+muster_model::reasons! {
+    "session-blocks" fn blocks(session: &str, age: Span, what: &str, service: &str, id: &str) =>
+        "{session}, open for over {age}, blocks {what}; to end it, run `muster top {service} --terminate {id}`";
+    "session-ended" fn ended(session: &str, why: &str) => "ended {session}, because {why}";
 }
 
 /// The warnings of [`probe`].
