@@ -1,7 +1,7 @@
 //! The usage of a file system, its reserve, and the ballast file that is released when it is exhausted.
 
 use std::fs::OpenOptions;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use muster_model::observed::{Condition, DISK_FULL, DISK_NEARLY_FULL};
@@ -139,10 +139,12 @@ impl Disk {
         // As in df(1)'s percentage, reserved blocks are excluded.
         let used = stat.f_blocks.saturating_sub(stat.f_bfree);
         let free = stat.f_bavail;
+        // In a copy of the state directory it is sparse.
+        let has_ballast = self.ballast.metadata().is_ok_and(|it| it.blocks() * 512 >= BALLAST_BYTES);
         Ok(Fill {
             bytes: (used + free).saturating_mul(stat.f_frsize),
             free: free.saturating_mul(stat.f_frsize),
-            owed: if self.ballast.exists() { 0 } else { BALLAST_BYTES },
+            owed: if has_ballast { 0 } else { BALLAST_BYTES },
             inodes: stat.f_files,
             free_inodes: stat.f_ffree,
         })
@@ -209,9 +211,10 @@ mod tests {
     fn ballast_is_allocated_when_there_is_space() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::new(dir.path());
+        std::fs::File::create(&disk.ballast).unwrap().set_len(BALLAST_BYTES).unwrap();
         for (free, is_made) in [(550, false), (600, true)] {
             disk.allocate_ballast(Fill { owed: disk.fill().unwrap().owed, ..mib(10_000, free) });
-            assert_eq!(disk.ballast.exists(), is_made);
+            assert_eq!(disk.fill().unwrap().owed == 0, is_made);
         }
     }
 }

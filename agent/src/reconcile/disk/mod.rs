@@ -89,13 +89,24 @@ struct Watched {
     inodes: Watch,
     /// The lowest usage since the members were last measured for a change.
     measured_at: Usage,
+    /// When that was.
+    changed_at: Timestamp,
 }
 
 impl Watched {
     fn open(path: PathBuf) -> Option<Self> {
         let (device, disk) = (path.metadata().ok()?.dev(), Disk::new(&path));
         let (fill, bytes, inodes) = (disk.fill().ok()?, Watch::default(), Watch::default());
-        Some(Self { path, device, disk, fill, bytes, inodes, measured_at: fill.used() })
+        Some(Self {
+            path,
+            device,
+            disk,
+            fill,
+            bytes,
+            inodes,
+            measured_at: fill.used(),
+            changed_at: Timestamp::default(),
+        })
     }
 
     fn scales(&self) -> (Scale, Scale) {
@@ -153,8 +164,7 @@ struct Guard {
     limits: BTreeMap<MemberId, LimitWatch>,
     rates: Rates,
     copies: Option<Tree>,
-    /// When space was last taken, and when a member was last stopped.
-    changed_at: Timestamp,
+    /// When a member was last stopped.
     stopped_at: Timestamp,
     next_report: Timestamp,
 }
@@ -207,12 +217,12 @@ impl Guard {
         for disk in &mut self.disks {
             disk.fill = disk.disk.fill().unwrap_or(disk.fill);
             if disk.has_changed() {
-                (effort, self.changed_at) = (Effort::Changed, now);
+                (effort, disk.changed_at) = (Effort::Changed, now);
             }
             let age = disk.bytes.since(disk.scales().0).map(|at| Duration::from_millis(now.since(at).0));
             since.extend(age.and_then(|age| SystemTime::now().checked_sub(age)).map(|at| (disk.device, at)));
         }
-        if now.since(self.changed_at) < URGENT_FOR && self.disks.iter().any(Watched::is_near) {
+        if self.disks.iter().any(|disk| now.since(disk.changed_at) < URGENT_FOR && disk.is_near()) {
             effort = Effort::Urgent;
         }
         self.meters.measure(subjects, effort, &since);
@@ -297,12 +307,11 @@ impl Guard {
     }
 
     fn keep_ballast(&self, shared: &Shared, now: Timestamp) {
-        let Watched { disk, fill, .. } = &self.disks[0];
+        let Watched { disk, fill, changed_at, .. } = &self.disks[0];
         let is_outgrown = !shared.state().host.ledger.outgrowing.is_empty();
-        let is_settled =
-            now.since(self.changed_at) >= if is_outgrown { RESTRICTED_AFTER } else { SETTLED_AFTER };
+        let is_settled = now.since(*changed_at) >= if is_outgrown { RESTRICTED_AFTER } else { SETTLED_AFTER };
         if fill.is_exhausted()
-            && (is_settled || !is_outgrown && (self.changed_at..now).contains(&self.stopped_at))
+            && (is_settled || !is_outgrown && (*changed_at..now).contains(&self.stopped_at))
         {
             disk.release_ballast();
         } else if now >= self.next_report {

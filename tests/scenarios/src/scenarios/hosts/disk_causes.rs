@@ -164,7 +164,8 @@ fn filler(platform: &Platform) -> Result<Value> {
             })
         })
     })?;
-    let gap = longest_gap(writer)?;
+    // It also depends on the speed of the machine's disk, so it is judged after the other steps.
+    let gap = longest_gap(writer);
     step("the cause is named", || named(platform, &receiver))?;
     step("it stays stopped, and is resumed to delete its files", || {
         hosts[0].unit_stop("muster-agent")?;
@@ -177,7 +178,7 @@ fn filler(platform: &Platform) -> Result<Value> {
     })?;
     step("an app with a standby does not fail over", || with_standby(platform, &hosts))?;
     step("a layer, a deleted file, and inodes", || other_ways(platform, &loggers))?;
-    Ok(json!({ "max_gap_ms": gap, "requests": requests }))
+    Ok(json!({ "max_gap_ms": gap?, "requests": requests }))
 }
 
 fn named(platform: &Platform, receiver: &Receiver) -> Result<()> {
