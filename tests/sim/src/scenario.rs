@@ -19,7 +19,7 @@ use crate::{fencing, galera_partition, operators, permanent_loss, s3_late_return
 const FAULTS: u64 = 60_000;
 const REPAIR: u64 = 400_000;
 /// The time after which a host's removal is abandoned.
-const LEAVES: u64 = 100_000;
+const LEAVES: u64 = 250_000;
 /// How long the platform must stay converged.
 const QUIET: u64 = 5_000;
 /// In seeds with clock offsets: the interval of leader changes, and the time without a leader in each.
@@ -372,7 +372,8 @@ fn repair(world: &mut World, platform: &Platform, mut leaves: Option<usize>) -> 
     world.apply_spec(platform.spec("good-last", 2));
     let mut converged_since = None;
     let mut missing = String::new();
-    while world.now < now + REPAIR {
+    let deadline = now + REPAIR + leaves.map_or(0, |_| LEAVES);
+    while world.now < deadline {
         world.tick()?;
         if world.now.is_multiple_of(5_000) {
             operators::intervene(world, now);

@@ -23,7 +23,11 @@ pub const HISTORY: &[(u32, &str)] = &[
          abandoned statements, blue-green updates, the images on hosts and in backups, IPv6, \
          image builds, host packages, tested receivers",
     ),
-    (FORMAT_6, "classes, disk usage, members that are stopped for lack of disk space"),
+    (
+        FORMAT_6,
+        "classes, disk usage and limits, members that are stopped for disk space, restricted databases, superseded volumes, \
+         raised memory limits, forwarders",
+    ),
 ];
 
 /// The format that `Init` sets in every version. A new platform raises it in its next entry. In an upgrade, the leader raises it
