@@ -15,6 +15,8 @@ const LARGE_BYTES: i64 = 8 << 20;
 /// How many changed paths are revisited, and for how long after their last change.
 const RECENT_MAX: usize = 256;
 const RECENT_FOR: Duration = Duration::from_secs(30);
+/// The growth of a directory with this many files is estimated between two listings.
+const DENSE_FILES: i64 = 200;
 /// The entries that are read between two checks of the deadline.
 const BATCH: usize = 64;
 
@@ -61,6 +63,8 @@ struct Sum {
 struct Listing {
     path: PathBuf,
     inode: u64,
+    /// The directory's own length when the listing began.
+    length: u64,
     entries: ReadDir,
     sum: Sum,
 }
@@ -89,6 +93,8 @@ pub struct Tree {
     since: SystemTime,
     /// By inode: the usage, and the pass that last saw it.
     index: HashMap<u64, (Usage, u32)>,
+    /// By inode: the own length of each dense directory, at the usage that the index has.
+    lengths: HashMap<u64, u64>,
     total: Usage,
     growth: Usage,
     pass: u32,
@@ -110,6 +116,7 @@ impl Tree {
             started,
             since: UNIX_EPOCH,
             index: HashMap::new(),
+            lengths: HashMap::new(),
             total: Usage::default(),
             growth: Usage::default(),
             pass: 0,
@@ -201,10 +208,36 @@ impl Tree {
         for (path, found) in present {
             if !found.is_dir() {
                 self.record(path, found.ino(), self.sum_of(&found));
-            } else if queues {
+                continue;
+            }
+            self.extrapolate(&path, &found);
+            if queues {
                 self.quick.pending.push(path);
             }
         }
+    }
+
+    /// A directory can grow faster than it is listed. Its own length grows with the number of its files, and costs one call.
+    fn extrapolate(&mut self, path: &Path, directory: &Metadata) {
+        let (inode, length) = (directory.ino(), directory.len());
+        let known = self.lengths.get(&inode).copied().filter(|before| (1..length).contains(before));
+        let Some((before, (usage, _))) = known.zip(self.index.get(&inode).copied()) else { return };
+        let scale = |amount: i64| {
+            i64::try_from(i128::from(amount) * i128::from(length) / i128::from(before)).unwrap_or(amount)
+        };
+        let all = Usage { bytes: scale(usage.bytes), files: scale(usage.files) };
+        self.lengths.insert(inode, length);
+        self.record(path.to_owned(), inode, Sum { all, changed: all.bytes, created: all });
+    }
+
+    fn complete(&mut self, Listing { path, inode, length, sum, .. }: Listing) {
+        self.lengths.remove(&inode);
+        if sum.all.files >= DENSE_FILES {
+            // A listing has about half of the files that were added while it ran.
+            let now = self.inspect(&path).map_or(length, |found| found.len());
+            self.lengths.insert(inode, length.midpoint(now));
+        }
+        self.record(path, inode, sum);
     }
 
     fn walk(&mut self, walk: &mut Walk, deadline: Instant, is_full: bool) {
@@ -227,12 +260,18 @@ impl Tree {
             walk.listing = walk.pending.pop().and_then(|path| {
                 let found = self.inspect(&path).filter(Metadata::is_dir)?;
                 let entries = fs::read_dir(&path).ok()?;
-                Some(Listing { path, inode: found.ino(), entries, sum: self.sum_of(&found) })
+                Some(Listing {
+                    path,
+                    inode: found.ino(),
+                    length: found.len(),
+                    entries,
+                    sum: self.sum_of(&found),
+                })
             });
             return;
         };
         let Some(Ok(entry)) = listing.entries.next() else {
-            return self.record(listing.path, listing.inode, listing.sum);
+            return self.complete(listing);
         };
         if let Some(found) = entry.metadata().ok().filter(|found| found.dev() == self.device) {
             let (sum, is_known) = (self.sum_of(&found), self.index.contains_key(&found.ino()));
@@ -281,6 +320,7 @@ impl Tree {
     }
 
     fn forget(&mut self, inode: u64) {
+        self.lengths.remove(&inode);
         if let Some((usage, _)) = self.index.remove(&inode) {
             (self.total, self.growth) = (self.total - usage, self.growth - usage);
         }
@@ -383,6 +423,21 @@ mod tests {
         });
         assert!(steps > Some(1_000 / BATCH), "{steps:?}");
         assert_eq!((tree.total().files, tree.take_growth().files), (1_001, 1_001));
+    }
+
+    #[test]
+    fn a_growing_directory_is_estimated_before_it_is_listed() {
+        let dir = tempfile::tempdir().unwrap();
+        let create = |number: u32| fs::write(dir.path().join(format!("session-{number}")), "").unwrap();
+        let mut tree = measured(dir.path());
+        (0..1_000).for_each(create);
+        growth(&mut tree, Duration::ZERO);
+        (1_000..5_000).for_each(create);
+        tree.advance(Instant::now(), HOUR, UNIX_EPOCH);
+        let files = tree.take_growth().files;
+        assert!((2_000..8_000).contains(&files), "{files}");
+        growth(&mut tree, Duration::ZERO);
+        assert_eq!(tree.total().files, 5_001);
     }
 
     #[test]

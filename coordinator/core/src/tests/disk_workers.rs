@@ -1,8 +1,10 @@
 //! Backups, restore tests and refreshes whose containers are stopped for disk space.
 
+use std::sync::Arc;
+
 use muster_model::backup::OrderState;
 use muster_model::observed::{DiskReport, DiskStop, DiskStopCause};
-use muster_model::plan::Class;
+use muster_model::plan::{CLASSES_FEATURE, Class};
 use muster_model::time::Millis;
 use muster_model::view::OperationState;
 use serde_json::json;
@@ -13,6 +15,8 @@ use super::disk_space::{member, report, usage};
 use super::restores::ids;
 use crate::plan;
 use crate::state::BackupChange;
+use crate::state::command::CommandKind;
+use crate::state::format::FORMAT_6;
 
 fn stop(world: &mut World, service: &str, slot: u32) {
     let (member, host) = member(world, service, slot);
@@ -29,6 +33,10 @@ fn disk_class(world: &World, service: &str) -> Option<Class> {
 fn a_refresh_fails_and_its_workers_are_removed() {
     let (mut services, settings) = (database(), json!({ "verify": "never" }));
     let mut world = backed_up("pg-main", &services, &settings);
+    world.must(CommandKind::RaiseFormat { to: FORMAT_6 });
+    for host in world.state.hosts.values_mut() {
+        Arc::make_mut(&mut host.facts).features.push(CLASSES_FEATURE.to_owned());
+    }
     services["auth-db"] = json!({ "kind": "postgres", "copy_of": "pg-main" });
     services["muster-backup"] = json!({ "kind": "backup", "image": "muster/backup:3" });
     world.apply_with_backups(&services, &settings);

@@ -233,7 +233,9 @@ fn other_ways(platform: &Platform, loggers: &[MemberView]) -> Result<()> {
         "mkdir $0; cd $0; n=0; while :; do n=$((n + 1)); true >$n; done",
         "/data/sessions",
     )?;
-    stopped(platform, &loggers[2..], DiskStopCause::Inodes)
+    stopped(platform, &loggers[2..], DiskStopCause::Inodes)?;
+    resume(platform, "logger")?;
+    platform.cli.run(&["exec", &loggers[2].slot.to_string(), "--", "rm", "-r", "/data/sessions"]).map(drop)
 }
 
 fn clone(platform: &Platform) -> Result<Value> {
