@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use muster_model::ids::Name;
-use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL, DiskStop, DiskStopCause};
+use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL, DiskStop, DiskStopCause, FileSystem};
 use muster_model::plan::Class;
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::labels::{size, time_left};
@@ -134,16 +134,20 @@ fn usage(state: &State, host: &Host, disk: &HostDiskView) -> Vec<String> {
     let named = disk.consumers.iter().enumerate().filter(is_named);
     let named = Vec::from_iter(named.map(|(_, it)| format!("{} {}", it.title(), it.growth.after(it.bytes))));
     lines.extend((!named.is_empty()).then(|| format!("used by: {}", named.join(", "))));
-    let least =
-        disk.file_systems.iter().map(|it| it.bytes / 100 * MATERIAL_PERCENT).min().unwrap_or(u64::MAX);
+    // Kept data is on the first file system and images on the last. Only what is on the fullest one frees space there.
+    let free_share = |it: &&FileSystem| it.free.saturating_mul(100).checked_div(it.bytes);
+    let fullest = disk.file_systems.iter().min_by_key(free_share);
+    let least = fullest.map_or(u64::MAX, |it| it.bytes / 100 * MATERIAL_PERCENT);
     for consumer in disk.consumers.iter().filter(|it| it.bytes >= least) {
         lines.extend(match consumer.category {
-            DiskCategory::Kept => Some(kept_line(state, host, consumer.bytes)),
-            DiskCategory::Images => Some(format!(
+            DiskCategory::Kept if fullest == disk.file_systems.first() => {
+                Some(kept_line(state, host, consumer.bytes))
+            }
+            DiskCategory::Images if fullest == disk.file_systems.last() => Some(format!(
                 "images use {}: `docker system df -v` on the host lists them",
                 size(consumer.bytes)
             )),
-            DiskCategory::Service | DiskCategory::Copies | DiskCategory::Other => None,
+            _ => None,
         });
     }
     lines
