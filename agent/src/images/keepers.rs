@@ -57,7 +57,7 @@ async fn converge(shared: &Shared, contents: &Contents, wanted: &[String]) -> Re
         let is_pin = keeper.reference.starts_with(PINNED_PREFIX);
         match find(&keeper.reference) {
             Some((image, _)) if is_wanted && (is_pin || image.id == keeper.image) => {
-                running.push(keeper.reference)
+                running.push(keeper.reference);
             }
             // A prune has removed the name, which is all that identifies this image.
             None if is_wanted && !is_pin => {

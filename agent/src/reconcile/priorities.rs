@@ -28,7 +28,7 @@ type Running = BTreeMap<String, (Timestamp, Class, Option<u64>)>;
 /// # Errors
 /// Never.
 pub async fn run(shared: Arc<Shared>, docker: Arc<DockerEngine>, group: TaskGroup) -> Result<(), Infallible> {
-    group.token().run_until_cancelled(follow(&shared, &docker)).await;
+    Box::pin(group.token().run_until_cancelled(follow(&shared, &docker))).await;
     Ok(())
 }
 
