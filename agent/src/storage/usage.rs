@@ -144,6 +144,12 @@ impl Tree {
         self.finished.is_some()
     }
 
+    /// Whether a walk has run out of time, and continues in the next step.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        !self.full.is_done() || !self.quick.is_done()
+    }
+
     /// The net growth since the last call.
     pub fn take_growth(&mut self) -> Usage {
         std::mem::take(&mut self.growth)
@@ -249,8 +255,21 @@ impl Tree {
                 self.step(walk, is_full);
             }
             if Instant::now() >= deadline {
+                if let Some(listing) = &walk.listing {
+                    self.record_part(listing);
+                }
                 return;
             }
+        }
+    }
+
+    /// An unfinished listing that has more files than the index is evidence of growth already. In the first pass it is not,
+    /// because the index lacks the old files too.
+    fn record_part(&mut self, listing: &Listing) {
+        let known = self.index.get(&listing.inode).map(|(usage, _)| *usage).unwrap_or_default();
+        if self.is_measured() && listing.sum.all.files > known.files {
+            let all = Usage { bytes: listing.sum.all.bytes.max(known.bytes), ..listing.sum.all };
+            self.record(listing.path.clone(), listing.inode, Sum { all, ..listing.sum });
         }
     }
 
@@ -438,6 +457,19 @@ mod tests {
         assert!((2_000..8_000).contains(&files), "{files}");
         growth(&mut tree, Duration::ZERO);
         assert_eq!(tree.total().files, 5_001);
+    }
+
+    #[test]
+    fn a_new_directory_counts_before_its_first_listing_ends() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut tree, sessions) = (measured(dir.path()), dir.path().join("sessions"));
+        fs::create_dir(&sessions).unwrap();
+        (0..5_000).for_each(|number| fs::write(sessions.join(number.to_string()), "").unwrap());
+        (0..10).for_each(|_| tree.advance(Instant::now(), Duration::ZERO, UNIX_EPOCH));
+        let files = tree.take_growth().files;
+        assert!(tree.is_behind() && (500..5_000).contains(&files), "{files}");
+        growth(&mut tree, Duration::ZERO);
+        assert_eq!(tree.total().files, 5_002);
     }
 
     #[test]

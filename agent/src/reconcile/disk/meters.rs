@@ -116,8 +116,8 @@ impl Meters {
         }
         let (deadline, count) = (Instant::now() + effort.budget(), self.trees.len());
         let mut trees: Vec<&mut Tree> = self.trees.values_mut().map(|(_, tree)| tree).collect();
-        // Small trees come first, and leave the rest of their share to the large ones.
-        trees.sort_by_key(|tree| tree.total().files);
+        // Small trees come first, and leave the rest of their share to the large ones and to those that grow fast.
+        trees.sort_by_key(|tree| (tree.is_behind(), tree.total().files));
         for (index, tree) in trees.into_iter().enumerate() {
             let (now, left) = (Instant::now(), u32::try_from(count - index).unwrap_or(u32::MAX));
             let since = since.get(&tree.device()).copied().unwrap_or(UNIX_EPOCH);
