@@ -30,7 +30,7 @@ macro_rules! readers {
 }
 
 readers! {
-    agents: FromAgent ToAgent AgentHello Welcome Beat Ack DownHost PlanUpdate Keepsake NotLeader LogRequest LogChunk ImageOffer
+    agents: FromAgent ToAgent AgentHello Welcome Beat Ack ProtectedImages DownHost PlanUpdate Keepsake NotLeader LogRequest LogChunk ImageOffer
         ProgramRequest KeptRead TerminalSize ProgramInput ProgramOutput ProgramEnd
         ImagePartRequest ImagePartReply ImageStateRequest ImageStateReply
         TunnelRequest TunnelFrame ImageBuild ImageRequest UploadImageRequest UploadImageReply
