@@ -98,6 +98,10 @@ impl Permit {
         if self.is_limited() {
             view.services.retain(|service| self.covers(&service.name));
             view.operations.retain(|operation| self.covers(&operation.service));
+            for disk in view.hosts.iter_mut().filter_map(|host| host.disk.as_mut()) {
+                disk.consumers
+                    .retain(|consumer| consumer.service.as_ref().is_none_or(|name| self.covers(name)));
+            }
             view.updates.clear();
             view.advice = Some(Vec::new());
             (view.backup, view.drills, view.notices, view.problems, view.entry_points) = Default::default();
