@@ -16,6 +16,7 @@ pub mod last_lines;
 pub mod launcher;
 pub mod open_files;
 pub mod options;
+pub mod pace;
 pub mod priority;
 pub mod profile;
 pub mod runtime;

@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use super::protocol::blocking_stream;
+use crate::container::pace;
 use crate::storage::copy::scan::Change;
 
 /// rsync's remote shell. It sends the server's short options, and then relays to the connection on descriptor 3.
@@ -22,10 +23,6 @@ const OPTIONS_LEN_MAX: usize = 64;
 const MESSAGE_LEN_MAX: usize = 300;
 /// The exit codes for files that could not be read or have vanished.
 const PARTIAL: [i32; 2] = [23, 24];
-
-/// The rate of a live transfer for each core, in KiB/s. It is raised for one that would take longer than [`PACED_SECONDS`].
-const RATE_PER_CORE: u64 = 32 << 10;
-const PACED_SECONDS: u64 = 3_600;
 
 /// How the files of a transfer are treated.
 #[derive(Debug, Clone, Copy)]
@@ -58,9 +55,7 @@ fn confined(state: &Path, directory: &Path, access: &str) -> io::Result<Command>
 
 /// rsync runs with the agent's CPU weight, which exceeds that of the databases, so only its rate restrains it.
 fn rate_limit(changes: &[Change]) -> String {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as u64;
-    let kib = changes.iter().map(|change| change.bytes).sum::<u64>() >> 10;
-    format!("--bwlimit={}", (RATE_PER_CORE * cores).max(kib / PACED_SECONDS))
+    format!("--bwlimit={}", pace::rate(changes.iter().map(|change| change.bytes).sum()) >> 10)
 }
 
 /// Sends these changes below `source`, and counts their bytes in `done`.

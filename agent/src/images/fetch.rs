@@ -12,6 +12,7 @@ use muster_runtime::spool::Spool;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use crate::container::pace::Pace;
 use crate::shared::side_channel;
 use crate::state::identity_dir::Link;
 
@@ -67,12 +68,14 @@ impl ImageClient {
             FetchError::Failed(format!("{}: {error}; fix the disk, then push again", path.display()))
         };
         let mut have = spool.have(&offer.sha256);
+        let mut pace = Pace::new(offer.size);
         while have < offer.size {
             let data = self.part(&offer.sha256, have).await?;
             if data.is_empty() || data.len() as u64 > offer.size - have {
                 return Err(FetchError::Interrupted("the coordinator has a different archive".to_owned()));
             }
             have = tokio::task::block_in_place(|| spool.add(&offer.sha256, have, &data)).map_err(disk)?;
+            pace.wait(data.len()).await;
         }
         if !tokio::task::block_in_place(|| spool.is_whole(&offer.sha256)).map_err(disk)? {
             spool.remove(&offer.sha256);

@@ -52,6 +52,8 @@ class Volumes(Lab):
         sidecar = self.member({"data": data})
         sidecar.assign(backup_work())
         self.assertEqual(sidecar.await_state("awaiting_stop")["state"], "awaiting_stop")
+        cores = sidecar.exec("sh", "-c", "grep -h Cpus_allowed: /proc/[0-9]*/status", check=False).replace(",", "").split()[1::2]
+        self.assertEqual(min(int(mask, 16).bit_count() for mask in cores), max(1, len(os.sched_getaffinity(0)) // 2))
         target, added = self.directory(), self.directory()
         worker = self.member({"data": target, "added": added}, "restore")
         self.assertEqual(worker.order(stage_work(), "failed")["error"]["code"], "no-backup")

@@ -9,13 +9,14 @@ use bollard::models::{BuildInfo, ImageSummary, SystemInfo};
 use bollard::query_parameters::{
     ImportImageOptions, ListContainersOptions, ListImagesOptions, RemoveImageOptions,
 };
-use futures::TryStreamExt as _;
+use futures::{FutureExt as _, TryStreamExt as _};
 use tokio_util::io::ReaderStream;
 
 use super::docker::DockerEngine;
 use super::docker_errors::{refused, within};
 use super::images::{EngineImage, ImageEngine, ImageStore};
 use super::{Call, EngineError};
+use crate::container::pace::Pace;
 use crate::container::profile::LABEL_IMAGE;
 
 /// Starts the line with which Docker's containerd store reports a failed load.
@@ -39,7 +40,10 @@ impl DockerEngine {
         let _changing = self.image_list.changing();
         let opened = tokio::fs::File::open(archive).await;
         let file = opened.map_err(|error| EngineError::Refused(error.to_string()))?;
-        let body = bollard::body_try_stream(ReaderStream::with_capacity(file, BUFFER));
+        let mut pace = Pace::new(file.metadata().await.map_or(0, |metadata| metadata.len()));
+        let parts = ReaderStream::with_capacity(file, BUFFER)
+            .and_then(move |part| pace.wait(part.len()).map(|()| Ok(part)));
+        let body = bollard::body_try_stream(parts);
         let options = ImportImageOptions { quiet: true, ..ImportImageOptions::default() };
         let client = patient(self.client().await?);
         let mut said = std::pin::pin!(client.import_image(options, body, None));

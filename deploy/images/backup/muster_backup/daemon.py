@@ -12,6 +12,7 @@ import traceback
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import FrameType
 
+from . import pacing
 from .access import check_access
 from .config import WORK, Config, Json, read_assignment
 from .driver import PROGRESS_FILE, Driver, Result, Run, driver_of, write_json
@@ -44,6 +45,8 @@ def carry_out(config: Config, run: Run) -> Result:
     if run.work.get("stopped"):
         # This container restarted during the final pass. The app must not wait for the whole order to be repeated.
         run.resume_app()
+    if action == "backup":
+        pacing.use_half_of_the_cores()
     check_access(config.repository)
     shutil.rmtree(CACHE, ignore_errors=True)
     try:

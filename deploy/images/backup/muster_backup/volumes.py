@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from . import pacing
 from .config import Json, Location
 from .driver import Driver, Inventory, Result, Run, warning
 from .errors import Failure, human
@@ -55,6 +56,7 @@ def app_stopped(run: Run) -> Iterator[Progress]:
             report(status)
 
     run.await_stop()
+    pacing.use_all_cores()
     run.update(state="running")
     report = reporting(run, "copying the last changes")
     signal.signal(signal.SIGALRM, abandon)
