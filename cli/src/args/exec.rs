@@ -3,7 +3,6 @@
 use std::str::FromStr;
 
 use clap::Args;
-use muster_model::ids::Name;
 
 use super::Target;
 
@@ -39,8 +38,9 @@ Examples:
 The container has the image and settings that the app is serving with, and gets no traffic. Standard input is always
 forwarded, and the exit code is the command's. The command is recorded in the audit log: keep secrets out of arguments.")]
 pub struct RunArgs {
-    /// The app
-    pub service: Name,
+    /// The app, or a slot such as web/2 to mount that member's volumes
+    #[arg(value_name = "SERVICE[/SLOT]")]
+    pub target: Target,
     /// Run the command directly, not as the arguments of the app's entrypoint
     #[arg(long)]
     pub no_entrypoint: bool,

@@ -33,7 +33,8 @@ pub async fn run(app: &App, args: ExecArgs) -> Result<Exit> {
 }
 
 pub async fn one_off(app: &App, args: RunArgs) -> Result<Exit> {
-    let run = Some(RunTarget { service: args.service.to_string(), no_entrypoint: args.no_entrypoint });
+    let service = args.target.slot.map_or_else(|| args.target.service.to_string(), |slot| slot.to_string());
+    let run = Some(RunTarget { service, no_entrypoint: args.no_entrypoint });
     let program = ProgramArgs { input: true, ..args.program };
     attach(app, &app.client()?, ExecBegin { run, ..ExecBegin::default() }, program).await.map(exit_of)
 }

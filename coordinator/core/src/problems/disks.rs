@@ -102,7 +102,8 @@ fn remedy(state: &State, name: &Name, is_limit: bool) -> [String; 2] {
     let volumes = state.services.get(name).and_then(|row| app_volumes(&row.spec));
     let free = match volumes {
         Some(volumes) if !volumes.is_empty() => {
-            format!("to free space in its volumes, run `muster run {name} -- rm FILE`")
+            let slot = if state.members_of(name).len() > 1 { "/SLOT" } else { "" };
+            format!("to free space in its volumes, run `muster run {name}{slot} -- rm FILE`")
         }
         Some(_) => "the files that it wrote are removed with its container when it resumes".to_owned(),
         None => "`muster status HOST` shows what else uses the space".to_owned(),

@@ -224,14 +224,21 @@ fn maintenance_stop_and_removal_do_not_wait_for_it_and_a_drain_leaves_it() {
 
 #[test]
 fn a_command_can_run_in_the_volumes_of_an_app_on_a_full_host() {
-    let mut world =
-        platform(3, json!({ "web": { "kind": "app", "image": "web:1", "volumes": ["data:/data"] } }));
-    let (_, host) = fill(&mut world, 1);
-    let (job, create) = reconcile::one_off::create(&world.state, &name("web"), 1, false).unwrap();
-    world.must(create);
-    assert_eq!(reconcile::launch_blocker(&world.state, &job, world.now), None);
-    world.lead();
-    assert_eq!(member(&world, job.as_str(), 1).1, host);
+    for (replicas, slot) in [(1, None), (3, Some(1)), (3, Some(2)), (3, Some(3))] {
+        let web = json!({ "kind": "app", "image": "web:1", "replicas": replicas, "volumes": ["data:/data"] });
+        let mut world = platform(3, json!({ "web": web }));
+        let (_, host) = fill(&mut world, slot.unwrap_or(1));
+        let create = |slot| reconcile::one_off::create(&world.state, &name("web"), slot, 1, false);
+        assert_eq!(create(Some(4)).unwrap_err().code(), "run-no-such-slot");
+        let (job, create) = create(slot).unwrap();
+        world.must(create);
+        assert_eq!(reconcile::launch_blocker(&world.state, &job, world.now), None);
+        world.lead();
+        assert_eq!(member(&world, job.as_str(), 1).1, host);
+    }
+    let world = platform(1, web(2, "web:1"));
+    let shared = reconcile::one_off::create(&world.state, &name("web"), Some(2), 1, false);
+    assert_eq!(shared.unwrap_err().code(), "run-slot-shares-host");
 }
 
 #[test]

@@ -10,13 +10,14 @@ use muster_model::view::OperationState;
 use serde_json::json;
 
 use super::World;
-use super::backups::{backed_up, database, row};
+use super::backups::{app, backed_up, database, row};
 use super::disk_space::{member, report, usage};
 use super::restores::ids;
+use crate::facts::backups::planned_stop;
 use crate::plan;
-use crate::state::BackupChange;
 use crate::state::command::CommandKind;
 use crate::state::format::FORMAT_6;
+use crate::state::{BackupChange, PauseStep};
 
 fn stop(world: &mut World, service: &str, slot: u32) {
     let (member, host) = member(world, service, slot);
@@ -71,4 +72,22 @@ fn a_backup_and_a_restore_test_fail_at_once() {
     }
     let stored = json!(row(&world.state, "pg-main")).to_string();
     assert_eq!(stored.matches("backup-disk-full").count(), 2, "{stored}");
+}
+
+#[test]
+fn a_backup_does_not_wait_for_the_start_of_a_stopped_app() {
+    let mut world = backed_up("wiki", &app(&json!({})), &json!({ "verify": "never" }));
+    world.must(CommandKind::RaiseFormat { to: FORMAT_6 });
+    world.ask_backups("wiki", BackupChange::Request { full: false });
+    world.run_until("the final pass has ended", |state| {
+        row(state, "wiki")
+            .run
+            .as_ref()
+            .and_then(|run| run.pause)
+            .is_some_and(|it| it.step == PauseStep::Resumed)
+    });
+    let planned = |world: &World| planned_stop(&world.state, &super::name("wiki"), world.now);
+    assert!(planned(&world).is_some());
+    stop(&mut world, "wiki", 1);
+    assert_eq!(planned(&world), None);
 }

@@ -386,7 +386,7 @@ fn a_one_off_job_outlasts_a_rollout_and_is_removed_when_its_container_exits() {
     world.programs.exit = None;
     world.apply_services(app("web:1"));
     world.run_until("ready", |state| is_at(state, "web", "web:1", 1));
-    let (run, create) = one_off::create(&world.state, &name("web"), 7, true).unwrap();
+    let (run, create) = one_off::create(&world.state, &name("web"), None, 7, true).unwrap();
     world.must(create);
     world.apply_services(app("web:2"));
     world.run_until("updated", |state| is_at(state, "web", "web:2", 1));
@@ -394,7 +394,7 @@ fn a_one_off_job_outlasts_a_rollout_and_is_removed_when_its_container_exits() {
     assert_eq!(runs(&world), ["web:1"]);
     let options = &members(&world.state, "web-run-7")[0].rendering.as_ref().unwrap().rendered.options;
     assert!(options.idle && options.entrypoint == Some(Vec::new()));
-    assert_eq!(one_off::create(&world.state, &run, 8, false).unwrap_err().code(), "run-not-an-app");
+    assert_eq!(one_off::create(&world.state, &run, None, 8, false).unwrap_err().code(), "run-not-an-app");
     world.programs.exit = Some(0);
     world.run_until("removed", |state| !state.services.contains_key(&run));
 }
@@ -406,7 +406,7 @@ fn a_one_off_job_has_the_serving_image_after_a_failed_migration() {
     world.apply_services(migrating("web:2", &json!({})));
     world.rounds(40);
     world.programs.exit = None;
-    let (run, create) = one_off::create(&world.state, &name("web"), 7, false).unwrap();
+    let (run, create) = one_off::create(&world.state, &name("web"), None, 7, false).unwrap();
     world.must(create);
     world.rounds(10);
     assert_eq!(runs(&world), ["web:1", "web:2", "web:1"]);

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
-use super::streams::service_in;
+use super::streams::{parse_slot, service_in};
 use super::{Controls, Outputs, audited, exec};
 use crate::rpc::errors;
 use crate::shared::Parts;
@@ -33,13 +33,14 @@ impl Controls {
         let begin = exec::first(&mut from).await?;
         let target = begin.run.clone().ok_or_else(|| Status::invalid_argument("run: the app is missing"))?;
         let state = self.read().await?;
-        let app = service_in(&state, &target.service)?;
+        let slot = target.service.contains('/').then(|| parse_slot(&target.service)).transpose()?;
+        let app = service_in(&state, slot.as_ref().map_or(&*target.service, |slot| slot.service.as_str()))?;
         let create = |state: &State, number| {
-            one_off::create(state, app, number, target.no_entrypoint)
+            one_off::create(state, app, slot.as_ref().map(|slot| slot.index), number, target.no_entrypoint)
                 .map_err(|why| errors::refused("run the command", &why))
         };
         create(&state, 0)?;
-        let action = format!("run in {app}: {}", audited(&begin.argv.join(" ")));
+        let action = format!("run in {}: {}", target.service, audited(&begin.argv.join(" ")));
         let entry = self.propose(actor, None, CommandKind::Audit { action }).await?;
         let (job, create) = create(&self.parts.replica.state(), entry.index.0)?;
 

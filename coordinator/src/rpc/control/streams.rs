@@ -50,7 +50,7 @@ pub fn service_in<'a>(state: &'a State, service: &str) -> Result<&'a Name, Statu
     })
 }
 
-fn parse_slot(slot: &str) -> Result<Slot, Status> {
+pub fn parse_slot(slot: &str) -> Result<Slot, Status> {
     slot.parse().map_err(|_| Status::invalid_argument(format!("slot: expected SERVICE/NUMBER, not `{slot}`")))
 }
 

@@ -149,8 +149,8 @@ pub fn planned_stop(state: &State, service: &Name, now: Timestamp) -> Option<Mem
     let (pause, id) = run.pause.zip(run.runner.subject)?;
     let member = state.members.get(&id)?;
     let is_back = member.is_observed_under_current_plan() && serves(state, member);
-    let is_starting =
-        pause.step == PauseStep::Resumed && !is_back && now.since(pause.since) < RESTART_PATIENCE;
+    let is_expected = now.since(pause.since) < RESTART_PATIENCE && state.disk_stop(id).is_none();
+    let is_starting = pause.step == PauseStep::Resumed && !is_back && is_expected;
     run.stopped_member().or_else(|| is_starting.then_some(id))
 }
 

@@ -20,12 +20,14 @@ pub(super) const REMOVE: Act = Act::MarkRemoved { destroy: true };
 const PLACEMENT: Millis = Millis::seconds(10);
 
 /// The name of a new job with the app's serving revision, and the command that creates it. `number` makes the name unique.
+/// With `slot`, it gets the volumes of that member.
 ///
 /// # Errors
 /// The service cannot have such a job now.
 pub fn create(
     state: &State,
     app: &Name,
+    slot: Option<u32>,
     number: u64,
     no_entrypoint: bool,
 ) -> Result<(Name, CommandKind), Reason> {
@@ -41,13 +43,26 @@ pub fn create(
     let known = candidates.into_iter().flatten().find_map(|at| Some((at, owner.spec_at(at)?)));
     let (revision, spec) = known.unwrap_or((owner.revision, &owner.spec));
     let spec = one_off_job(app, spec, revision, no_entrypoint).filter(|_| owner.parent.is_none());
-    let spec = Arc::new(spec.ok_or_else(|| reason::not_an_app(app))?);
+    let mut spec = spec.ok_or_else(|| reason::not_an_app(app))?;
+    if let Some(slot) = slot {
+        spec.place.hosts = vec![host_of(state, app, slot)?.clone()];
+    }
+    let spec = Arc::new(spec);
     let role = Name::new(format!("run-{number}")).expect("letters, a hyphen and digits");
     let name = Name::new(format!("{app}-{role}")).unwrap_or_else(|_| role.clone());
     let parent = Some(ServiceParent { owner: app.clone(), role, order: ChildOrder::AfterOwner });
     let acts =
         vec![Act::Create { spec, parent, internal: None }, Act::Job(JobChange::Request(Trigger::Manual))];
     Ok((name.clone(), unfenced(name, acts)))
+}
+
+/// A job mounts the volumes of any member on its host, so the slot must be alone there.
+fn host_of<'a>(state: &'a State, app: &Name, slot: u32) -> Result<&'a Name, Reason> {
+    let member = state.members_of(app).remove(&slot);
+    let found = member.and_then(|(id, row)| Some((id, row, state.hosts.get(&row.host)?)));
+    let (id, member, host) = found.ok_or_else(|| reason::no_such_slot(app, slot))?;
+    let mut others = state.members.of(app).filter(|(other, row)| *other != id && row.host == member.host);
+    others.next().map_or(Ok(&host.name), |_| Err(reason::shares_host(app, slot, &host.name)))
 }
 
 /// The command that removes the job and its container.
