@@ -11,3 +11,4 @@ pub mod usage;
 pub mod volume_check;
 pub mod volumes;
 pub mod write_check;
+pub mod writeback;

@@ -10,6 +10,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use super::writeback::Appended;
+
 /// A file of this size has an entry of its own in the index.
 const LARGE_BYTES: i64 = 8 << 20;
 /// How many changed paths are revisited, and for how long after their last change.
@@ -17,6 +19,8 @@ const RECENT_MAX: usize = 256;
 const RECENT_FOR: Duration = Duration::from_secs(30);
 /// The growth of a directory with this many files is estimated between two listings.
 const DENSE_FILES: i64 = 200;
+/// A large file grows fast if it gains this much between two visits.
+const FAST_BYTES: u64 = 2 << 20;
 /// The entries that are read between two checks of the deadline.
 const BATCH: usize = 64;
 
@@ -103,6 +107,8 @@ pub struct Tree {
     quick: Walk,
     /// The inode and the last change of the paths that `quick` revisits.
     recent: BTreeMap<PathBuf, (u64, Instant)>,
+    /// By inode: what was added to the files that grow fast.
+    appended: BTreeMap<u64, Appended>,
 }
 
 impl Tree {
@@ -124,6 +130,7 @@ impl Tree {
             full: Walk::default(),
             quick: Walk::default(),
             recent: BTreeMap::new(),
+            appended: BTreeMap::new(),
         })
     }
 
@@ -153,6 +160,11 @@ impl Tree {
     /// The net growth since the last call.
     pub fn take_growth(&mut self) -> Usage {
         std::mem::take(&mut self.growth)
+    }
+
+    /// What was added to the files that grow fast since the last call.
+    pub fn take_appended(&mut self) -> impl Iterator<Item = Appended> + use<> {
+        std::mem::take(&mut self.appended).into_values()
     }
 
     /// Has a file that is open for writing revisited, or its directory. The path is relative to the root.
@@ -213,6 +225,7 @@ impl Tree {
         }
         for (path, found) in present {
             if !found.is_dir() {
+                self.note_appended(&path, &found);
                 self.record(path, found.ino(), self.sum_of(&found));
                 continue;
             }
@@ -220,6 +233,16 @@ impl Tree {
             if queues {
                 self.quick.pending.push(path);
             }
+        }
+    }
+
+    fn note_appended(&mut self, path: &Path, file: &Metadata) {
+        let (inode, end) = (file.ino(), file.len());
+        let growth = self.index.get(&inode).map_or(0, |(before, _)| Usage::of(file).bytes - before.bytes);
+        if let Ok(growth @ FAST_BYTES..) = u64::try_from(growth) {
+            let earlier = self.appended.get(&inode).map_or(u64::MAX, |it| it.bytes.start);
+            let bytes = end.saturating_sub(growth).min(earlier)..end;
+            self.appended.insert(inode, Appended { path: path.to_owned(), inode, bytes });
         }
     }
 
@@ -340,6 +363,7 @@ impl Tree {
 
     fn forget(&mut self, inode: u64) {
         self.lengths.remove(&inode);
+        self.appended.remove(&inode);
         if let Some((usage, _)) = self.index.remove(&inode) {
             (self.total, self.growth) = (self.total - usage, self.growth - usage);
         }
@@ -383,6 +407,20 @@ mod tests {
         let mut tree = Tree::open(root, SystemTime::now() + HOUR).unwrap();
         assert_eq!(growth(&mut tree, Duration::ZERO), 0);
         tree
+    }
+
+    #[test]
+    fn the_end_of_a_file_that_grows_fast_is_noted_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut tree = measured(dir.path());
+        let mut after = |sizes: &[u64]| -> Vec<_> {
+            for mib in sizes {
+                allocate(&dir.path().join("log"), *mib);
+                growth(&mut tree, Duration::ZERO);
+            }
+            tree.take_appended().map(|it| (it.bytes.start.div_ceil(1 << 20), it.bytes.end >> 20)).collect()
+        };
+        assert_eq!([after(&[9, 10]), after(&[15, 20]), after(&[20])], [vec![], vec![(10, 20)], vec![]]);
     }
 
     #[test]

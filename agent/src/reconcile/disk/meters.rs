@@ -9,6 +9,7 @@ use muster_model::observed::MemberSpace;
 
 use crate::container::footprint::Footprint;
 use crate::storage::usage::{Tree, Usage};
+use crate::storage::writeback::Appended;
 
 /// The files of a member that is seen for the first time count as growth if they are at most this old.
 const NEW_FOR: Duration = Duration::from_secs(60);
@@ -212,6 +213,11 @@ impl Meters {
             let writer = if growth.bytes < 0 && !has_grown { *owner } else { writer };
             *self.accounts.entry(writer).or_default().grown.entry(tree.device()).or_default() += growth;
         }
+    }
+
+    /// What was added to the files that grow fast since the last call, with their owners.
+    pub fn take_appended(&mut self) -> impl Iterator<Item = (MemberId, Appended)> {
+        self.trees.values_mut().flat_map(|(owner, tree)| tree.take_appended().map(|file| (*owner, file)))
     }
 
     /// A member's net growth on one device, or on all.

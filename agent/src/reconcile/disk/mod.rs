@@ -29,6 +29,7 @@ use crate::shared::Shared;
 use crate::state::disk_stops::{Outgrowing, StopRecord};
 use crate::storage::disk::{Disk, Fill};
 use crate::storage::usage::{Tree, Usage};
+use crate::storage::writeback::Writeback;
 
 const PERIOD: Duration = Duration::from_millis(250);
 const REPORT_PERIOD: Millis = Millis::seconds(10);
@@ -163,6 +164,7 @@ struct Guard {
     meters: Meters,
     limits: BTreeMap<MemberId, LimitWatch>,
     rates: Rates,
+    writeback: Writeback,
     copies: Option<Tree>,
     /// When a member was last stopped.
     stopped_at: Timestamp,
@@ -190,6 +192,7 @@ impl Guard {
                 self.act(shared, member, subject, (cause, why));
             }
         }
+        self.start_writeback(members);
         self.release_engines(shared, now);
         self.keep_ballast(shared, now);
         if let Some(copies) = &mut self.copies {
@@ -293,6 +296,19 @@ impl Guard {
         }
         self.next_report = at;
         shared.wake.notify_one();
+    }
+
+    /// An engine decides itself when its pages are written.
+    fn start_writeback(&mut self, members: &[MemberPlan]) {
+        let yields = |id| {
+            members
+                .iter()
+                .any(|it| it.member == id && it.disk_class().is_some_and(|class| class < Class::Engine))
+        };
+        if !self.writeback.is_busy() {
+            let files = self.meters.take_appended().filter(|(owner, _)| yields(*owner));
+            self.writeback.start(files.map(|(_, file)| file).collect());
+        }
     }
 
     fn release_engines(&mut self, shared: &Shared, now: Timestamp) {
