@@ -102,6 +102,14 @@ fn a_server_that_serves_is_stopped_before_it_is_fenced() {
     let (old, _) = server(&world, 2);
     let kind = OperationKind::Replace { slot: 2, confirm_lost: false };
     let reply = world.must(CommandKind::StartOperation { service: name("files"), kind, seen: None });
+    world.run_until("the stop is ordered", |state| !state.members[&old].started);
+    // During the stop, its agent reports it as neither running nor stopped.
+    world.silent.insert(server(&world, 2).1.host);
+    let seen = world.state.members.get_mut(old).unwrap().observed.as_mut().unwrap();
+    (seen.running, seen.ready, seen.stopped) = (false, false, false);
+    world.rounds(4);
+    assert_eq!(world.state.members[&old].shut_out, None);
+    world.silent.clear();
     world.run_until("fenced", |state| state.members[&old].shut_out.is_some());
     assert!(world.state.members[&old].observed.as_ref().is_some_and(|seen| seen.stopped && !seen.running));
     given_up(&mut world, old);

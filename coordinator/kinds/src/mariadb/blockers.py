@@ -124,6 +124,17 @@ class Server:
         return bool(ended)
 
 
+def is_backup(session: Row) -> bool:
+    """The sessions of `muster exec` have the same user as a state transfer."""
+    if session["user"] != "mysql":
+        return session["user"] in BACKUP_USERS
+    for path in Path("/proc").glob("[0-9]*/comm"):
+        with contextlib.suppress(OSError):
+            if path.read_text().strip() in ("mariadb-backup", "mariabackup"):
+                return True
+    return False
+
+
 class Watch:
     def __init__(self, request: Row) -> None:
         self.request = request
@@ -155,7 +166,7 @@ class Watch:
             if server.end(readers, "role"):
                 return True
         if is_last:
-            pausing = [row for row in self.pausing_sessions(server) if row["seconds"] >= AGE_MIN_SECONDS and row["user"] != "muster_backup"]
+            pausing = [row for row in self.pausing_sessions(server) if row["seconds"] >= AGE_MIN_SECONDS and not is_backup(row)]
             found = [{**row, "blocks": "applying"} for row in pausing] + [{**row, "blocks": "sessions"} for row in server.session_blockers(threads)]
             self.blocker = found[0] if found else None
         return False

@@ -55,7 +55,7 @@ pub fn replace(
         return if turn.backoff_elapsed() { switchover::begin(turn, facts, kind, candidate) } else { None };
     }
     let title = format!("{}/{slot}", facts.name);
-    let must_stop = must_stop(facts, kind, old);
+    let must_stop = must_stop(turn.state, facts, kind, old);
     if must_stop && !old.started {
         return turn.wait(span, &reason::stopping(&title, &old.host_name));
     }
@@ -107,8 +107,12 @@ pub fn replace(
 
 /// Whether the member must stop before it is fenced. Hosts apply a fence one after another, so a member that still serves could
 /// store a write with only some of its peers, which could not be repaired without it.
-fn must_stop(facts: &ServiceFacts<'_>, kind: &dyn Kind, old: &MemberFacts) -> bool {
-    let may_write = old.seen.as_ref().is_some_and(|seen| if old.started { seen.ready } else { seen.running });
+fn must_stop(state: &State, facts: &ServiceFacts<'_>, kind: &dyn Kind, old: &MemberFacts) -> bool {
+    // While the stop is in progress, the agent reports the member as neither running nor stopped.
+    let is_stopping =
+        state.members.get(&old.member).is_some_and(|row| row.parked) && !old.stopped && !old.lost;
+    let may_write = is_stopping
+        || old.seen.as_ref().is_some_and(|seen| if old.started { seen.ready } else { seen.running });
     kind.policy(facts.spec).fences_lost_members && old.shut_out.is_none() && old.host_up && may_write
 }
 
