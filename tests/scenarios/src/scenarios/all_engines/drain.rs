@@ -157,6 +157,9 @@ fn drain(platform: &Platform) -> Result<Value> {
     operations.sort_by_key(|it| it.id);
     platform.cli.run(&["host", "uncordon", host.name()])?;
     let left = left?;
+    ensure!(operations.iter().all(|it| it.ended.is_some()), "an operation has not ended: {operations:#?}");
+    let events = platform.cli.run(&["events", "--tail", "500"])?;
+    ensure!(!events.contains("--terminate"), "a state transfer is reported as a blocking session: {events}");
     for postgres in engines.iter().filter(|it| it.kind.as_str() == "postgres") {
         for service in family(platform, postgres.name.as_str())? {
             ensure!(left.iter().all(|slot| slot.service != service.name), "{left:?} stay");

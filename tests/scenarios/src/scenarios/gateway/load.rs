@@ -142,8 +142,18 @@ pub fn under_load<T>(
 
 /// One request on a connection of its own; returns the page.
 pub fn get(tls: &Arc<ClientConfig>, name: &'static str, gateway: Ipv4Addr) -> Result<String> {
+    request(tls, "GET", name, gateway)
+}
+
+/// The same with any method, and without a body.
+pub fn request(
+    tls: &Arc<ClientConfig>,
+    method: &str,
+    name: &'static str,
+    gateway: Ipv4Addr,
+) -> Result<String> {
     let mut stream = connect(tls, (gateway, 443).into(), name)?;
-    stream.write_all(format!("GET / HTTP/1.0\r\nHost: {name}\r\n\r\n").as_bytes())?;
+    stream.write_all(format!("{method} / HTTP/1.0\r\nHost: {name}\r\n\r\n").as_bytes())?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
     let (head, body) = response.split_once("\r\n\r\n").context("an incomplete response")?;

@@ -1,4 +1,4 @@
-//! When a disk runs out, only the cause stops: an app in several ways, and the refresh of a clone.
+//! When a disk runs out, only the app that fills it stops, in whichever way it does so.
 
 use std::thread::{scope, sleep};
 use std::time::Duration;
@@ -12,8 +12,7 @@ use serde_json::{Value, json};
 use super::disk::{DISK, small_disk};
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
-use crate::scenarios::backups::postgres::{SERVICE, expect, settled, sql, start_writer};
-use crate::scenarios::backups::{commands, repository::Repository};
+use crate::scenarios::backups::postgres::{SERVICE, start_writer};
 use crate::scenarios::gateway::https::Client;
 use crate::scenarios::gateway::{edge, load};
 use crate::scenarios::network::audiences::container;
@@ -22,27 +21,16 @@ use crate::specs;
 use crate::suite::{Effect, Scenario};
 use crate::writer::{Writer, judge_losses};
 
-pub const SCENARIOS: &[Scenario] = &[
-    Scenario {
-        name: "disk-filler",
-        what: "an app that fills its volume, its layer or the inode table is stopped, named and resumed, and does not fail over, while PostgreSQL and another app keep serving",
-        images: &["traefik"],
-        runs: 3,
-        medians: &[("max_gap_ms", 2_000.0)],
-        effect: Effect::Spends,
-        act: filler,
-        ..Scenario::DEFAULT
-    },
-    Scenario {
-        name: "disk-clone",
-        what: "a clone's refresh that would fill production's disk fails, and leaves nothing behind",
-        hosts: 1,
-        images: &["backup", "backup-postgres-17"],
-        effect: Effect::Spends,
-        act: clone,
-        ..Scenario::DEFAULT
-    },
-];
+pub const SCENARIOS: &[Scenario] = &[Scenario {
+    name: "disk-filler",
+    what: "an app that fills its volume, its layer or the inode table is stopped, named and resumed, and does not fail over, while PostgreSQL and another app keep serving",
+    images: &["traefik"],
+    runs: 3,
+    medians: &[("max_gap_ms", 2_000.0)],
+    effect: Effect::Spends,
+    act: filler,
+    ..Scenario::DEFAULT
+}];
 
 const SOON: Duration = Duration::from_secs(90);
 const DOCKER_DISK: &str = "/var/lib/docker";
@@ -51,7 +39,7 @@ const ROOM_MIB: u64 = 600;
 /// What must always stay free, in MiB.
 const FREE_MIN_MIB: u64 = 40;
 /// About 100 MB/s, through short-lived processes.
-const APPEND: &str = "while :; do dd if=/dev/zero bs=1M count=10 >>$0 & sleep 0.1; wait; done";
+pub const APPEND: &str = "while :; do dd if=/dev/zero bs=1M count=10 >>$0 & sleep 0.1; wait; done";
 const APPS: &str = r#"  logger:
     kind: app
     image: muster/busybox:1.35
@@ -82,26 +70,27 @@ pub fn prepare(platform: &Platform) -> Result<()> {
     wait("the mesh", SOON, || platform.cli.run(&["net", "check"])).map(drop)
 }
 
-fn free_mib(host: &Host, disk: &str) -> Result<u64> {
+pub fn free_mib(host: &Host, disk: &str) -> Result<u64> {
     let output = exec(host, &["df", "-BM", "--output=avail", disk])?;
     Ok(output.lines().last().context("no output")?.trim().trim_end_matches('M').parse()?)
 }
 
 /// Allocates a file that is not Muster's, so that this many MiB stay free.
-fn leave(host: &Host, disk: &str, mib: u64) -> Result<()> {
+pub fn leave(host: &Host, disk: &str, mib: u64) -> Result<()> {
+    exec(host, &["rm", "-f", &format!("{disk}/foreign")])?;
     let size = format!("{}M", free_mib(host, disk)?.checked_sub(mib).context("too little is free")?);
     exec(host, &["fallocate", "-l", &size, &format!("{disk}/foreign")]).map(drop)
 }
 
 /// Starts a script in the background of a member's container.
-fn begin(platform: &Platform, member: &MemberView, script: &str, file: &str) -> Result<Host> {
+pub fn begin(platform: &Platform, member: &MemberView, script: &str, file: &str) -> Result<Host> {
     let host = platform.testbed.host(member.host.as_str())?;
     host.docker(&["exec", "-d", &container(&host, member)?, "sh", "-c", script, file], SOON)?;
     Ok(host)
 }
 
 /// Waits until exactly these members are stopped, for this cause.
-fn stopped(platform: &Platform, members: &[MemberView], cause: DiskStopCause) -> Result<()> {
+pub fn stopped(platform: &Platform, members: &[MemberView], cause: DiskStopCause) -> Result<()> {
     wait("the cause is stopped", SOON, || {
         let all = platform.status()?.services.into_iter().flat_map(|service| service.members);
         let found: Vec<_> = all.filter_map(|it| Some((it.member, it.disk?.stopped?))).collect();
@@ -111,7 +100,7 @@ fn stopped(platform: &Platform, members: &[MemberView], cause: DiskStopCause) ->
 }
 
 /// Runs `act`, during which these disks must not run out.
-fn with_room<T: Send>(hosts: &[Host], disk: &str, act: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+pub fn with_room<T: Send>(hosts: &[Host], disk: &str, act: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     scope(|threads| {
         let (running, mut least) = (threads.spawn(act), u64::MAX);
         while !running.is_finished() {
@@ -124,7 +113,7 @@ fn with_room<T: Send>(hosts: &[Host], disk: &str, act: impl FnOnce() -> Result<T
     })
 }
 
-fn resume(platform: &Platform, app: &str) -> Result<Vec<MemberView>> {
+pub fn resume(platform: &Platform, app: &str) -> Result<Vec<MemberView>> {
     platform.cli.run(&["--yes", "service", "start", app])?;
     Ok(platform.wait_healthy(app, SOON)?.members)
 }
@@ -236,31 +225,4 @@ fn other_ways(platform: &Platform, loggers: &[MemberView]) -> Result<()> {
     stopped(platform, &loggers[2..], DiskStopCause::Inodes)?;
     resume(platform, "logger")?;
     platform.cli.run(&["exec", &loggers[2].slot.to_string(), "--", "rm", "-r", "/data/sessions"]).map(drop)
-}
-
-fn clone(platform: &Platform) -> Result<Value> {
-    let (hosts, repository) = (platform.hosts()?, Repository::start(platform)?);
-    let database =
-        |name: &str, more: &str| format!("  {name}: {{ kind: postgres, version: 17, mode: single{more} }}\n");
-    let mask = "CREATE TABLE padding AS SELECT repeat('x', 1000) FROM generate_series(1, 3000) a, generate_series(1, 1000) b";
-    step("production and its clone", || {
-        let staging = database("staging", &format!(", copy_of: {SERVICE}, mask: {{ app: \"{mask}\" }}"));
-        repository.apply(platform, &["verify: never"], &[database(SERVICE, ""), staging])?;
-        settled(platform)?;
-        sql(platform, "staging", "CREATE TABLE kept AS SELECT 7")
-    })?;
-    let writer = start_writer(platform, 9_433)?;
-    leave(&hosts[0], DISK, ROOM_MIB)?;
-    let said = step("a refresh whose mask needs more than is free", || {
-        with_room(&hosts, DISK, || commands::failure(platform, &["restore", SERVICE, "--into", "staging"]))
-    })?;
-    println!("{said}");
-    ensure!(said.contains("not-enough-disk") && said.contains("no data was changed"), "{said}");
-    wait("its space is free again", SOON, || {
-        let free = free_mib(&hosts[0], DISK)?;
-        ensure!(free > ROOM_MIB - 100, "{free} MiB are free");
-        Ok(())
-    })?;
-    expect(platform, "staging", "TABLE kept", "7")?;
-    Ok(json!({ "max_gap_ms": longest_gap(writer)? }))
 }

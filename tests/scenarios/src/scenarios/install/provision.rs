@@ -43,6 +43,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     super::tutorial::TUTORIAL,
     super::tutorial::DEPLOYS,
+    super::tutorial::FULL_DISKS,
     super::tutorial::DOCTOR,
 ];
 

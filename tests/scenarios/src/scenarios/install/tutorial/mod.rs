@@ -2,6 +2,7 @@
 
 mod deploys;
 mod disaster;
+mod full_disks;
 mod page;
 mod reader;
 
@@ -47,6 +48,14 @@ pub const DOCTOR: Scenario = Scenario {
     name: "tutorial-doctor",
     what: "`muster doctor` reports what the tutorial leaves out, and its support bundle has no test secret, with or without a quorum",
     act: |platform| with_app(platform, doctor),
+    ..TUTORIAL
+};
+
+pub const FULL_DISKS: Scenario = Scenario {
+    name: "tutorial-full-disks",
+    what: "the tutorial's site serves while an app, a clone's refresh and its database fill the disks, three times each, and a receiver is told the cause",
+    medians: &[("max_gap_ms", 2_000.0)],
+    act: |platform| with_app(platform, full_disks::run),
     ..TUTORIAL
 };
 
