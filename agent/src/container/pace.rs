@@ -34,7 +34,7 @@ impl Pace {
     /// Counts a part, and returns how long to wait before the next. A stall earns no credit.
     pub fn delay(&mut self, bytes: usize) -> Duration {
         let now = Instant::now();
-        self.due = self.due.max(now) + Duration::from_nanos(bytes as u64 * 1_000_000_000 / self.rate);
+        self.due = self.due.max(now) + Duration::from_micros(bytes as u64 * 1_000_000 / self.rate);
         self.due.saturating_duration_since(now + BURST)
     }
 
