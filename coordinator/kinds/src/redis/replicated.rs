@@ -153,11 +153,17 @@ fn switchover_task(
     // Like any write, this blocks until the switchover ends. It then restores the term if the switchover failed.
     let words = ["EVAL", RESTORE_TERM, "1", term::KEY, &term.to_string()].map(str::to_owned).to_vec();
     let back = RespCall { words, ..render::call("back", "EVAL") };
+    let disconnect = |step: &str| {
+        let kill = |user| render::call(&format!("{step}-{user}"), &format!("CLIENT KILL USER {user}"));
+        Vec::from_iter(settings.users.iter().map(kill))
+    };
+    // A client that is blocked when the role changes gets the error UNBLOCKED, on which workers exit. They do reconnect.
+    let mut calls = vec![given, wait, render::call("begin", "MULTI")];
+    calls.extend(disconnect("unblock"));
+    calls.extend([failover, render::call("end", "EXEC"), back]);
     // A reloaded proxy no longer monitors its old sessions. They would stay on the demoted member, where every write
     // fails.
-    let leave = settings.users.iter();
-    let leave = leave.map(|user| render::call(&format!("leave-{user}"), &format!("CLIENT KILL USER {user}")));
-    let calls = [given, wait, failover, back].into_iter().chain(leave).collect();
+    calls.extend(disconnect("leave"));
     Task {
         id: muster_model::ids::TaskId(0),
         member: leader.member,

@@ -38,11 +38,14 @@ fn a_switchover_starts_a_term() {
         let order = [
             written("4 3")[1].clone(),
             "WAIT 2 300".into(),
+            "MULTI".into(),
+            "CLIENT KILL USER app".into(),
             "FAILOVER TO 172.31.10.3 6379 TIMEOUT 3000".into(),
+            "EXEC".into(),
         ];
-        assert_eq!(words[..3], order);
-        assert!(words[3].contains("pcall") && words[3].ends_with("1 muster:master 4 1"), "{words:?}");
-        assert_eq!(words[4..], ["CLIENT KILL USER app"], "sessions that no proxy watches any more");
+        assert_eq!(words[..6], order);
+        assert!(words[6].contains("pcall") && words[6].ends_with("1 muster:master 4 1"), "{words:?}");
+        assert_eq!(words[7..], ["CLIENT KILL USER app"], "sessions that no proxy watches any more");
         assert_eq!(task.member, MemberId(1), "the old master does it");
         assert!(Redis.switchover(facts, Some(1)).is_err());
         assert_eq!(Redis.operators_choice(facts, 3), None);

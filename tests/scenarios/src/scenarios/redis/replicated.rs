@@ -1,5 +1,6 @@
 //! A replicated Redis under faults and planned changes, as a client sees it.
 
+use std::process::Stdio;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -43,7 +44,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-replicated-switchover",
-        what: "a replicated Redis switches over and back without a lost write",
+        what: "a replicated Redis switches over and back without a lost write, and disconnects a blocked client",
         images: image_sets::REDIS,
         runs: 5,
         medians: &[("max_gap_ms", 2_000.0)],
@@ -228,11 +229,43 @@ fn kill_held(platform: &Platform) -> Result<Value> {
                "gaps": report["writer"]["gaps"], "writers": witnesses.judge(0)? }))
 }
 
+/// The output of a client that waits in `BRPOP` on this member during `act`.
+fn blocked_during(
+    platform: &Platform,
+    member: &MemberView,
+    act: impl FnOnce() -> Result<String>,
+) -> Result<String> {
+    let (password, slot) =
+        (platform.cli.run(&["conn", &name(platform), "--part", "password"])?, member.slot.to_string());
+    let cli = ["exec", &slot, "--", "sh", "/muster/cli.sh"];
+    let pop = [&cli[..], &["--user", "app", "--pass", password.trim(), "BRPOP", "jobs", "60"]].concat();
+    let client = platform
+        .cli
+        .command(&pop)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()?;
+    let acted = wait("a blocked client", DOCKER, || {
+        ensure!(
+            platform.cli.run(&[&cli[..], &["CLIENT", "LIST"]].concat())?.contains("cmd=brpop"),
+            "there is none"
+        );
+        Ok(())
+    })
+    .and_then(|()| act());
+    let output = client.wait_with_output()?;
+    acted.map(|_| String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
 fn switchover(platform: &Platform) -> Result<Value> {
     let writer = writer(platform, "switchover")?;
     let (before, _) = master(platform)?;
     let service = name(platform);
-    platform.cli.run(&["--yes", "service", "switchover", &service])?;
+    let reply = blocked_during(platform, &before, || {
+        platform.cli.run(&["--yes", "service", "switchover", &service])
+    })?;
+    ensure!(reply.contains("closed the connection"), "a blocked client was not disconnected: {reply}");
     wait("another master", WHOLE, || {
         let (now, _) = master(platform)?;
         ensure!(now.slot != before.slot, "{} leads", now.slot);
