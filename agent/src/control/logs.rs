@@ -103,9 +103,11 @@ async fn read(
         }
         return Ok(LogChunk::default());
     }
-    let container = shared.target(MemberId(request.member)).container;
+    let member = MemberId(request.member);
+    let container = shared.target(member).container;
     let container = container.ok_or("the member has no container on this host")?;
-    let mut lines = if request.since_ms == 0 && !request.timestamps {
+    let earlier = shared.state().host.memory.get(&member).and_then(|memory| memory.earlier_log.clone());
+    let mut lines = if request.since_ms == 0 && !request.timestamps && earlier.is_none() {
         shared.runtime.logs(&container, tail, request.follow)
     } else {
         let since = match (request.after_ns, request.since_ms) {
@@ -122,7 +124,9 @@ async fn read(
             true => Bytes::from([format!("{} ", entry.at).as_bytes(), &entry.data[..]].concat()),
             false => entry.data,
         };
-        shared.runtime.log_entries(&container, range).map_ok(text).boxed()
+        let before = earlier_entries(shared, &container, &earlier.unwrap_or_default(), since, tail).await;
+        let own = shared.runtime.log_entries(&container, range);
+        futures::stream::iter(before).map(Ok).chain(own).map_ok(text).boxed()
     };
     let mut sent = 0;
     while let Some(part) = lines.next().await {
@@ -137,6 +141,22 @@ async fn read(
         }
     }
     Ok(LogChunk::default())
+}
+
+/// The entries of a member's renewed containers that are among its last `tail`.
+async fn earlier_entries(
+    shared: &Shared,
+    container: &str,
+    all: &[LogEntry],
+    since: u64,
+    tail: u32,
+) -> Vec<LogEntry> {
+    if all.is_empty() {
+        return Vec::new();
+    }
+    let own = shared.runtime.log_entries(container, LogRange::last(tail)).count().await;
+    let skipped = (all.len() + own).saturating_sub(tail as usize);
+    all.iter().skip(skipped).filter(|entry| entry.at >= since).cloned().collect()
 }
 
 /// Sends the data in chunks, so that it does not delay heartbeats.

@@ -212,6 +212,9 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, local: &
                 if began.elapsed() >= UNDISPUTED {
                     shared.set_duplicate(false);
                 }
+                if ack.preparing_shutdown {
+                    shared.shutdown_progress.notify_one();
+                }
                 shared.images.set_quiet(ack.quiet);
                 shared.images.set_needed(ack.images);
                 shared.images.set_protected(ack.protected_images);

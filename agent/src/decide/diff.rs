@@ -16,6 +16,9 @@ use crate::decide::release::{self, Decision};
 use crate::decide::restart::{Memory, Phase};
 use crate::state::persistent::PersistentState;
 
+/// The exit code that Docker records for a container that was running when the host lost power.
+const POWER_LOSS: i64 = 255;
+
 /// One step for one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
@@ -43,6 +46,8 @@ pub enum StepKind {
     },
     /// Remove the stopped container. Its data is kept.
     Remove,
+    /// Remove the crashed container, because its own files may keep it from serving. Its last log lines are kept.
+    Renew,
     /// Reconnect the container to a network that it was detached from.
     Attach {
         /// The network's name.
@@ -324,7 +329,21 @@ impl<'a> Round<'a> {
                 None => StepKind::Remove,
             };
         }
-        self.gated(StepKind::Start)
+        self.gated(if !outdated && self.needs_renewal(container) { StepKind::Renew } else { StepKind::Start })
+    }
+
+    /// Whether an unclean stop may have left files in the container that keep it from serving, such as a pid file or one that
+    /// was not synced. After a crash, each container first gets one restart, because renewing it discards its files.
+    fn needs_renewal(&self, container: &ContainerStatus) -> bool {
+        let ContainerPhase::Stopped { code } = container.state else { return false };
+        let options = &self.plan.rendered.options;
+        let is_possible = self.may_create && !self.additive && !self.memory.keeps_container;
+        options.writable_root
+            && !options.run_once
+            && matches!(self.memory.phase, Phase::Crashed(_))
+            && (code == POWER_LOSS || self.memory.failed_restarts() % 2 == 1)
+            && is_possible
+            && self.missing(true).is_none()
     }
 
     /// How the container differs from the plan, if it does.

@@ -1,6 +1,7 @@
 //! The agent's model of its host, and how each step changes it. Pure: the worker and the simulator share it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::Refusal;
@@ -8,6 +9,7 @@ use muster_model::plan::{HostPlan, MemberPlan, UserIds};
 use muster_model::time::{Millis, Timestamp};
 
 use crate::container::hints;
+use crate::container::runtime::LogEntry;
 use crate::container::status::ContainerStatus;
 use crate::decide::diff::{self, Facts, Gates, Step, StepKind};
 use crate::decide::restart::{Memory, Phase};
@@ -44,6 +46,8 @@ pub enum Outcome {
     Done,
     /// Docker created this container.
     Made(ContainerStatus),
+    /// Docker removed the crashed container, whose output ended with this.
+    Renewed(Arc<[LogEntry]>),
     Failed(Refusal),
     /// Docker did not respond. The next listing shows the result.
     Unknown,
@@ -180,9 +184,11 @@ impl Host {
                 (memory.untouched, memory.refused) = (true, None);
                 false
             }
-            StepKind::Remove | StepKind::Release { .. } | StepKind::Quarantine | StepKind::Wait { .. } => {
-                false
-            }
+            StepKind::Remove
+            | StepKind::Renew
+            | StepKind::Release { .. }
+            | StepKind::Quarantine
+            | StepKind::Wait { .. } => false,
         }
     }
 
@@ -212,7 +218,10 @@ impl Host {
             }
             (StepKind::Remove, Outcome::Done) => {
                 (memory.problem, memory.stays, memory.removals, memory.restarts) = (None, None, 0, 0);
+                memory.earlier_log = None;
             }
+            (StepKind::Renew, Outcome::Renewed(log)) => memory.earlier_log = Some(log),
+            (StepKind::Renew, Outcome::Guarded(_) | Outcome::Failed(_)) => memory.keeps_container = true,
             (StepKind::Remove | StepKind::Quarantine, Outcome::Failed(why)) => {
                 memory.removal_failed(now, why);
             }
@@ -321,7 +330,7 @@ mod tests {
     use super::*;
     use crate::container::status::{ContainerPhase, container_name};
     use crate::decide::report::status;
-    use crate::decide::restart::FIRST_DELAY;
+    use crate::decide::restart::{FIRST_DELAY, LONGEST_DELAY};
     use crate::fixtures::{PLATFORM, data_volume, host, member, name, plan, release};
     use crate::state::disk_stops::StopRecord;
     use muster_model::observed::{DiskStop, DiskStopCause};
@@ -360,6 +369,47 @@ mod tests {
         assert!(state.busy.contains(&M));
         state.finish(Timestamp(10), &start, Outcome::Done);
         (state, seen)
+    }
+
+    /// The steps until a member runs again after each of these exits, and its restarts.
+    fn after_exits(change: fn(&mut MemberPlan), codes: &[i64], renewal: &Outcome) -> (String, u32) {
+        let ((mut state, running), mut now, mut kinds) = (started(change), Timestamp(20), Vec::new());
+        for code in codes {
+            let mut seen =
+                vec![ContainerStatus { state: ContainerPhase::Stopped { code: *code }, ..running.clone() }];
+            state.observe(now, &seen);
+            now = now.after(LONGEST_DELAY);
+            loop {
+                let step = state.steps(now, &seen, &gates()).remove(0);
+                let outcome = if step.kind == StepKind::Renew { renewal.clone() } else { Outcome::Done };
+                state.finish(now, &step, outcome.clone());
+                kinds.push(match (step.kind, outcome) {
+                    (StepKind::Start, _) => break,
+                    (StepKind::Renew, Outcome::Renewed(_)) => seen.pop().map_or("", |_| "renew"),
+                    (StepKind::Renew, _) => "keep",
+                    _ => {
+                        seen.push(ContainerStatus { state: ContainerPhase::Created, ..running.clone() });
+                        "create"
+                    }
+                });
+            }
+            kinds.push("start");
+        }
+        (kinds.join(" "), state.memory[&M].restarts)
+    }
+
+    #[test]
+    fn a_writable_container_is_renewed_after_a_power_loss_or_a_failed_restart() {
+        let writable: fn(&mut MemberPlan) = |member| member.rendered.options.writable_root = true;
+        let (renewed, kept) = (Outcome::Renewed(Arc::default()), Outcome::Guarded(String::new()));
+        for (change, codes, renewal, steps, restarts) in [
+            (writable, &[255][..], &renewed, "renew create start", 1),
+            (writable, &[137, 1, 1, 1], &renewed, "start renew create start start renew create start", 4),
+            (writable, &[255, 1], &kept, "keep start start", 2),
+            (|_| (), &[255, 1], &renewed, "start start", 2),
+        ] {
+            assert_eq!(after_exits(change, codes, renewal), (steps.to_owned(), restarts), "{codes:?}");
+        }
     }
 
     #[test]

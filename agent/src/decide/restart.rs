@@ -1,10 +1,12 @@
 //! Restart back-off of stopped members. Pure.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use muster_model::observed::{CrashHint, Refusal};
 use muster_model::time::{Millis, Timestamp};
 
+use crate::container::runtime::LogEntry;
 use crate::container::status::Setup;
 use crate::decide::failures::Failures;
 use crate::decide::release::Episode;
@@ -20,10 +22,11 @@ pub const HEALTHY_AFTER: Millis = Millis(60_000);
 
 /// The in-memory state of one member. It is deliberately not stored, so that all members start without a delay after a reboot.
 #[derive(Debug, Clone, Default, PartialEq)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Memory {
     /// Crashes and failed starts since the member last ran for [`HEALTHY_AFTER`].
     pub crashes: u32,
-    /// Restarts by the agent since the container was created.
+    /// Restarts by the agent since the container was created. A renewal counts as a restart.
     pub restarts: u32,
     /// Failed attempts to set up or execute a container since the last start, with the hash of its definition.
     pub unstartable: Option<(String, u32)>,
@@ -49,6 +52,10 @@ pub struct Memory {
     pub phase: Phase,
     /// This agent process has seen a container of the member.
     pub had_container: bool,
+    /// Its container must not be renewed, or could not be.
+    pub keeps_container: bool,
+    /// The end of the output of its renewed containers; absent if there were none.
+    pub earlier_log: Option<Arc<[LogEntry]>>,
     /// The setup of the member's latest container.
     pub setup: Setup,
     /// It has crashed, and its log has not been read yet.
@@ -152,10 +159,12 @@ impl Memory {
         self.phase = Phase::Running { since: now };
     }
 
-    /// Records a new container, to which the restarts and the start error of the previous one do not apply.
+    /// Records a new container, to which the start error of the previous one does not apply. Nor do its restarts, unless it was renewed.
     pub fn created(&mut self) {
-        self.restarts = 0;
-        self.problem = None;
+        if self.earlier_log.is_none() {
+            self.restarts = 0;
+        }
+        (self.problem, self.keeps_container) = (None, false);
     }
 
     /// Delays the next start for a drill. The hold expires automatically.

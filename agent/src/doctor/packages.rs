@@ -15,8 +15,14 @@ use tokio::time::{sleep, timeout};
 use crate::shared::Shared;
 
 /// apt needs seconds of CPU time, so it runs only after one of these has changed.
-const INPUTS: [&str; 4] =
-    ["/var/lib/dpkg/status", "/var/lib/apt/lists", "/var/lib/apt/lists/partial", "/run/reboot-required"];
+const INPUTS: [&str; 6] = [
+    "/etc/apt/apt.conf.d",
+    "/etc/apt/apt.conf.d/50unattended-upgrades",
+    "/var/lib/dpkg/status",
+    "/var/lib/apt/lists",
+    "/var/lib/apt/lists/partial",
+    "/run/reboot-required",
+];
 const PERIOD: Duration = Duration::from_secs(30);
 const LIMIT: Duration = Duration::from_secs(300);
 /// In the state directory: [`HostPackages::since`].

@@ -49,7 +49,7 @@ pub struct Settings {
     pub metrics_listen: ListenAddress,
 }
 
-/// Runs the agent until SIGTERM. Members keep running afterwards.
+/// Runs the agent until SIGTERM. Members keep running afterwards, unless the system is shutting down.
 ///
 /// # Errors
 /// The host has not joined, its state cannot be read, or an essential task failed.
@@ -132,10 +132,10 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     tracing::info!(host = %record.host, name = %record.name, platform = record.platform_name, "agent started");
     let ended = group.token();
     tokio::select! {
-        () = termination()? => {}
+        () = termination()? => super::shutdown::announce(&shared).await,
         () = ended.cancelled() => {}
     }
-    tracing::info!("agent stopping; members keep running");
+    tracing::info!("agent stopping; this stops no member");
     group.drain(DRAIN).await?;
     Ok(())
 }

@@ -1,21 +1,56 @@
-//! `muster-agent shutdown-hook`: stops this host's members when the system shuts down, and at no other time.
+//! What happens when the system shuts down (ADR 62): the agent announces it, and then `muster-agent shutdown-hook` stops the
+//! members that still run.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context;
 use futures::future::join_all;
 use muster_model::ids::Name;
+use muster_model::observed::{Condition, SHUTTING_DOWN};
 use muster_model::plan::{HostPlan, StopSpec};
 use muster_runtime::tasks::termination;
+use tokio::time::timeout;
 
 use crate::container::runtime::ContainerRuntime;
 use crate::container::runtime::docker::DockerEngine;
 use crate::container::status::ContainerStatus;
-use crate::network::command;
+use crate::network::command::{self, CommandError};
+use crate::shared::Shared;
 use crate::state::store::Store;
 
 /// Stop timeout of a container whose member is no longer in the plan.
 const UNPLANNED_TIMEOUT_MS: u64 = 30_000;
+/// The longest time for which the agent delays a shutdown. `TimeoutStopSec` of its unit must be longer.
+const DELAY_MAX: Duration = Duration::from_secs(75);
+/// It stops waiting once no leader has asked for more time for this long, which outlasts an election.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// systemd's `SystemState` during a shutdown.
+const STOPPING: &str = "stopping";
+
+async fn system_state() -> Result<String, CommandError> {
+    let state = command::run("systemctl", &["show", "--property=SystemState", "--value"], "").await?;
+    Ok(state.trim().to_owned())
+}
+
+/// If the system is shutting down, tells the leader, and returns when it has moved and stopped what it can.
+pub async fn announce(shared: &Shared) {
+    let has_members = shared.state().seen.iter().any(ContainerStatus::running);
+    if has_members && system_state().await.is_ok_and(|system| system == STOPPING) {
+        await_preparation(shared).await;
+    }
+}
+
+async fn await_preparation(shared: &Shared) {
+    tracing::info!("the system is shutting down; waiting for the coordinators to move primaries and apps");
+    let text = "the system is shutting down".to_owned();
+    shared.say("shutdown", vec![Condition { code: SHUTTING_DOWN.to_owned(), text }]);
+    let progress =
+        async { while timeout(PROGRESS_TIMEOUT, shared.shutdown_progress.notified()).await.is_ok() {} };
+    if timeout(DELAY_MAX, progress).await.is_err() {
+        tracing::warn!("the shutdown continues although its preparation has not finished");
+    }
+}
 
 /// Waits for SIGTERM, then stops the members if systemd reports that the system is shutting down.
 ///
@@ -23,17 +58,17 @@ const UNPLANNED_TIMEOUT_MS: u64 = 30_000;
 /// The system state or the stored plan cannot be read, or a member could not be stopped.
 pub async fn serve(state: &Path, docker: &str) -> anyhow::Result<()> {
     termination()?.await;
-    let system = command::run("systemctl", &["show", "--property=SystemState", "--value"], "")
+    let system = system_state()
         .await
         .context("cannot tell whether the system is shutting down, so members keep running")?;
     let Some(plan) = Store::new(state).plan()? else { return Ok(()) };
-    stop_members(system.trim(), &plan, DockerEngine::new(docker).as_ref()).await
+    stop_members(&system, &plan, DockerEngine::new(docker).as_ref()).await
 }
 
 /// Stops members in parallel, each with its own signal and timeout. Members of child services stop last: a PostgreSQL
 /// primary needs its etcd to release the leader lock.
 async fn stop_members(system: &str, plan: &HostPlan, docker: &dyn ContainerRuntime) -> anyhow::Result<()> {
-    if system != "stopping" {
+    if system != STOPPING {
         tracing::info!(system, "the system is not shutting down; members keep running");
         return Ok(());
     }
@@ -104,6 +139,27 @@ mod tests {
             stop_members(system, &plan, &docker).await.unwrap();
         }
         assert_eq!(stops(&docker), [""; 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shutdown_waits_only_while_a_leader_asks_for_it_and_not_beyond_its_limit() {
+        for (asked_s, expected_s) in [(0, 5), (20, 25), (600, 75)] {
+            let dir = tempfile::tempdir().unwrap();
+            let (agent, begin) = (crate::fixtures::agent(dir.path()), tokio::time::Instant::now());
+            let leader = async {
+                for _ in 0..asked_s {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    agent.shutdown_progress.notify_one();
+                }
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                () = await_preparation(&agent) => {}
+                () = leader => {}
+            }
+            assert_eq!(begin.elapsed().as_secs(), expected_s);
+            assert!(agent.report().conditions.iter().any(|it| it.code == SHUTTING_DOWN));
+        }
     }
 
     #[tokio::test]

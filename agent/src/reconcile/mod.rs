@@ -5,6 +5,7 @@ pub mod disk;
 pub mod priorities;
 mod provision;
 pub mod quarantine;
+mod renewal;
 mod step_error;
 pub mod steps;
 pub mod tasks;

@@ -15,8 +15,8 @@ use crate::decide::host::Outcome;
 use crate::network;
 use crate::probes::action::{self, ActionError};
 use crate::probes::request;
-use crate::reconcile::provision;
 use crate::reconcile::step_error::StepError;
+use crate::reconcile::{provision, renewal};
 use crate::shared::Shared;
 
 /// Executes a step and returns its outcome.
@@ -86,6 +86,7 @@ async fn attempt(shared: &Shared, step: &Step) -> Result<Outcome, StepError> {
             keep_image_volumes(shared, step.member, container).await?;
             runtime.remove(container).await?;
         }
+        StepKind::Renew => return renewal::renew(shared, step.member, container).await,
         StepKind::Attach { network, address } => runtime.attach(container, network, *address).await?,
         StepKind::Reload { actions } => {
             if !reload(shared, &planned()?.1, actions).await {

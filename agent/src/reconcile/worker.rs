@@ -483,7 +483,7 @@ async fn run_step(shared: &Arc<Shared>, step: &Step) -> Option<Step> {
     if next.is_some() {
         return next;
     }
-    if matches!(outcome, Outcome::Done | Outcome::Made(_) | Outcome::Released(_)) {
+    if matches!(outcome, Outcome::Done | Outcome::Made(_) | Outcome::Renewed(_) | Outcome::Released(_)) {
         shared.wake.notify_one();
     } else {
         shared.changed.notify_one();

@@ -191,6 +191,8 @@ pub struct Shared {
     pub plans: watch::Sender<Option<Arc<HostPlan>>>,
     /// When the leader last acknowledged a heartbeat, by [`Self::clock`].
     acknowledged: AtomicU64,
+    /// Notified by each acknowledgement which says that the host's shutdown is being prepared.
+    pub shutdown_progress: Notify,
     /// The state directory.
     dir: PathBuf,
     store: Store,
@@ -323,6 +325,7 @@ impl Shared {
             is_duplicate: watch::Sender::new(false),
             plans,
             acknowledged: AtomicU64::new(0),
+            shutdown_progress: Notify::new(),
             dir: state.to_owned(),
             store,
             secret_store,

@@ -74,7 +74,7 @@ impl Recorder {
     /// Ends the span of a step.
     pub fn end_step(&self, span: Option<Span>, outcome: &Outcome) {
         let error = match outcome {
-            Outcome::Done | Outcome::Made(_) | Outcome::Released(_) => None,
+            Outcome::Done | Outcome::Made(_) | Outcome::Renewed(_) | Outcome::Released(_) => None,
             Outcome::Failed(_) => Some("failed"),
             Outcome::Unknown => Some("unconfirmed"),
             Outcome::Guarded(_) => Some("guard-failed"),

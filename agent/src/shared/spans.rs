@@ -13,7 +13,7 @@ impl Shared {
             StepKind::Create { .. } => "create container",
             StepKind::Start => "start container",
             StepKind::Stop { .. } => "stop container",
-            StepKind::Remove => "remove container",
+            StepKind::Remove | StepKind::Renew => "remove container",
             StepKind::Attach { .. } => "attach network",
             StepKind::Reload { .. } => "reload",
             StepKind::Release { .. } => "release",

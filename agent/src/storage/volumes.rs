@@ -21,6 +21,7 @@ use muster_model::time::Timestamp;
 use muster_runtime::state_dir::{self, PRIVATE};
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 
+pub(crate) use self::image_volumes::is_written;
 use crate::container::profile::data_dir;
 use crate::container::user::can_switch;
 use crate::storage::copy::store::COPIES;

@@ -34,6 +34,8 @@ pub const DISK_NEARLY_FULL: &str = "disk-nearly-full";
 pub const DISK_FULL: &str = "disk-full";
 /// The code of the host condition that a trial container has failed.
 pub const TRIAL_FAILED: &str = "container-trial";
+/// The host condition that its system is shutting down, for a reboot or to power off.
+pub const SHUTTING_DOWN: &str = "shutting-down";
 
 /// An agent's complete report on its host, sent whenever it changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

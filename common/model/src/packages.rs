@@ -35,6 +35,9 @@ pub struct HostPackages {
     pub since: Option<Timestamp>,
     /// When the package lists were last refreshed; 0 if never, or if apt fails.
     pub listed: Timestamp,
+    /// The time of day at which unattended-upgrades reboots the host after an update. Only in state format 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reboot_time: Option<String>,
 }
 
 /// What upgrading a host's packages would do.
@@ -61,6 +64,8 @@ impl Upgrade {
                 .count(),
             reboot: all("Reboot").next().is_some(),
             since: None,
+            // `now` and `+MINUTES` follow the upgrade, which starts at a random time.
+            reboot_time: all("Scheduled ").find(|time| time.contains(':')).map(str::to_owned),
             listed: Timestamp(all("Listed ").next()?.parse::<u64>().ok()?.saturating_mul(1_000)),
         };
         Some(Self { unfinished: all("Conf ").count() > changes.len(), changes, summary })
@@ -125,6 +130,8 @@ mod tests {
         let broken = Upgrade::parse("Listed 0\nReboot\nConf a (1 local [all])\n").unwrap();
         assert!(broken.unfinished && broken.summary.reboot);
         assert_eq!(Upgrade::parse(""), None);
+        let time = |at| Upgrade::parse(&format!("Listed 0\nScheduled {at}\n")).unwrap().summary.reboot_time;
+        assert_eq!(["now", "02:00"].map(time), [None, Some("02:00".to_owned())]);
     }
 
     #[test]

@@ -9,5 +9,10 @@ if command -v apt-get >/dev/null; then
     if [ -e /run/reboot-required ] || [ -n "$(find /boot/ -maxdepth 1 -name 'vmlinuz-*' -newerct "@$booted" 2>/dev/null)" ]; then
         echo Reboot
     fi
+    reboots=false at=now
+    eval "$(apt-config shell reboots Unattended-Upgrade::Automatic-Reboot/b at Unattended-Upgrade::Automatic-Reboot-Time)"
+    if [ "$reboots" = true ] && command -v unattended-upgrade >/dev/null; then
+        echo "Scheduled $at"
+    fi
     nice -n 19 apt-get -qq --simulate -o Dir::Cache::pkgcache= --with-new-pkgs upgrade </dev/null
 fi

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use muster_consensus::Consensus;
 use muster_core::facts::impaired;
 use muster_core::images::{protected, retained};
+use muster_core::reconcile::prepares_shutdown;
 use muster_core::state::State;
 use muster_model::ca::mark;
 use muster_model::ids::HostId;
@@ -30,6 +31,7 @@ pub fn ack(consensus: &Consensus, state: &State, host: &HostId, sequence: u64) -
         ca: state.ca.as_ref().map(|ca| mark(&ca.bundle())).unwrap_or_default(),
         quiet: state.operations.values().all(|operation| operation.outcome.is_some()),
         images: if sequence % IMAGES_EVERY == 1 { complete_or_empty(retained(state)) } else { Vec::new() },
+        preparing_shutdown: prepares_shutdown(state, host),
         protected_images: (sequence % PROTECTED_EVERY == 1)
             .then(|| ProtectedImages { references: Vec::from_iter(protected(state, host)) }),
     })

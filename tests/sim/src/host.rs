@@ -49,6 +49,8 @@ pub struct FakeHost {
     pub rate: Rate,
     /// It has power, from this time on.
     pub power_at: u64,
+    /// Set while its system shuts down.
+    pub shutdown: Option<crate::shutdowns::Shutdown>,
     /// The number of power cuts.
     pub cuts: u32,
     /// The number of agent starts.
@@ -111,6 +113,7 @@ impl FakeHost {
             clock: stamp(0),
             rate: Rate::EXACT,
             power_at: 0,
+            shutdown: None,
             cuts: 0,
             boots: 1,
             agent: Agent::default(),
@@ -207,6 +210,7 @@ impl FakeHost {
 
     pub fn restart_agent(&mut self, now: u64) {
         self.boots += 1;
+        self.shutdown = None;
         self.steps.clear();
         self.unanswered.clear();
         self.pings = None;
@@ -328,7 +332,7 @@ impl FakeHost {
                     engines.stop(container, now);
                 }
             }
-            StepKind::Remove => {
+            StepKind::Remove | StepKind::Renew => {
                 self.containers.remove(&member);
             }
             StepKind::Attach { network, address } => {

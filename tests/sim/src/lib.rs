@@ -24,6 +24,7 @@ pub mod rng;
 pub mod s3_late_return;
 pub mod scenario;
 pub mod settings;
+pub mod shutdowns;
 pub mod spec;
 pub mod uses;
 pub mod volumes;

@@ -51,6 +51,9 @@ impl Oracle {
                     self.check_stops(state, service, acts, now, &mut violations);
                 }
             }
+            // A host that shuts down stops its members in any case.
+            CommandKind::RestHost { host, .. }
+                if state.hosts.get(host).is_some_and(|it| it.shutdown.is_some()) => {}
             CommandKind::RestHost { host, .. } => self.check_maintenance(state, host, &mut violations),
             _ => {}
         }

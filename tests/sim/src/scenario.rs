@@ -13,7 +13,7 @@ use crate::plant::Plant;
 use crate::rng::Rng;
 use crate::spec::{Platform, has_fencing};
 use crate::world::{MessageFaults, RELIABLE, World, host_id};
-use crate::{fencing, galera_partition, operators, permanent_loss, s3_late_return};
+use crate::{fencing, galera_partition, operators, permanent_loss, s3_late_return, shutdowns};
 
 /// The length of the fault phase, and the deadline for convergence, in milliseconds.
 const FAULTS: u64 = 60_000;
@@ -168,6 +168,7 @@ fn play(world: &mut World, platform: &Platform, seed: u64) -> Result<u64, String
     let may_destroy = seed.is_multiple_of(5);
     let mut destruction = (seed % 3 == 2).then(|| Rng::new(!seed ^ 2));
     let mut backups = (seed % 7 == 5).then(|| Rng::new(!seed ^ 6));
+    let mut reboots = (has_fencing(seed) && seed % 4 == 2).then(|| Rng::new(!seed ^ 9));
     // Long enough for PostgreSQL's lock to move while its old holder still runs.
     let cut_off = if seed % 8 == 4 { 22_000 } else { 0 };
     // With more than three hosts, the last one may be removed.
@@ -190,6 +191,9 @@ fn play(world: &mut World, platform: &Platform, seed: u64) -> Result<u64, String
         }
         if let Some(chance) = backups.as_mut().filter(|_| world.now.is_multiple_of(1_000)) {
             restore_old_agent(world, chance);
+        }
+        if let Some(chance) = reboots.as_mut().filter(|_| world.now.is_multiple_of(1_000)) {
+            shutdowns::disturb(world, chance);
         }
         if world.now.is_multiple_of(1_000) && world.rng.chance(60) {
             version += 1;
@@ -355,6 +359,9 @@ pub(crate) fn end_faults(world: &mut World, leaves: Option<usize>) {
     for host in world.hosts.iter_mut().filter(|host| !host.removed) {
         host.power_at = host.power_at.min(now.max(host.kept_off));
         host.engine_at = host.engine_at.min(now.max(host.kept_off));
+        if host.shutdown.is_some() {
+            host.power_cut(now);
+        }
         host.heard_at = now;
         host.hears_at = now;
         host.mesh_at = now;

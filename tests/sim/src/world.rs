@@ -13,7 +13,7 @@ use muster_core::{plan, reconcile};
 use muster_model::capabilities::DISK_SPACE_FEATURE;
 use muster_model::ids::{HostId, LogIndex, MemberId, Name};
 use muster_model::observed::{
-    Condition, ENGINE_NOT_ANSWERING, EngineStatus, HostFacts, MemberStatus, Report, TaskAnswer,
+    Condition, ENGINE_NOT_ANSWERING, EngineStatus, HostFacts, MemberStatus, Report, SHUTTING_DOWN, TaskAnswer,
 };
 use muster_model::plan::{COPIES_FEATURE, FENCING, HostPlan, PARTIAL_FAILURES_FEATURE, Task};
 use muster_model::spec::PlatformSpec;
@@ -249,6 +249,7 @@ impl World {
     fn hosts_tick(&mut self) {
         for at in 0..self.hosts.len() {
             let now = self.now;
+            crate::shutdowns::tick(self, at);
             if !self.hosts[at].awake(now) {
                 continue;
             }
@@ -348,9 +349,11 @@ impl World {
             },
             members,
             answers: host.agent.ledger.answers(),
-            conditions: Vec::from_iter(
-                (!engine).then(|| Condition { code: ENGINE_NOT_ANSWERING.to_owned(), text: String::new() }),
-            ),
+            conditions: [(ENGINE_NOT_ANSWERING, !engine), (SHUTTING_DOWN, host.shutdown.is_some())]
+                .into_iter()
+                .filter(|(_, holds)| *holds)
+                .map(|(code, _)| Condition { code: code.to_owned(), text: String::new() })
+                .collect(),
             images: None,
             links: None,
             copies: host.copies.as_ref().map(|copies| copies.report(host, now)).unwrap_or_default(),

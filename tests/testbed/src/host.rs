@@ -129,6 +129,19 @@ impl Host {
         Ok(())
     }
 
+    /// Powers it off as systemd would: the units stop in their order, and the disks are flushed.
+    pub fn shut_down(&self) -> Result<()> {
+        checked(&mut self.command(&["touch", crate::systemctl::STOPPING])?, "", COMMAND)?;
+        let units = self.units()?;
+        for name in ["muster-agent", "muster-coordinator", "muster-shutdown", "docker", "muster-mesh"] {
+            if units.iter().any(|unit| unit.name == name) {
+                self.unit_stop(name)?;
+            }
+        }
+        checked(&mut self.command(&["sync", "-f", "/var/lib/muster", "/var/lib/docker"])?, "", COMMAND)?;
+        self.kill()
+    }
+
     /// Freezes the host, as a hypervisor can: its processes stop, and its packets are dropped.
     pub fn pause(&self) -> Result<()> {
         self.require_running()?;

@@ -15,6 +15,8 @@ use crate::unit_files;
 const CONTROL: Duration = Duration::from_secs(30);
 const JOB: Duration = Duration::from_secs(700);
 const INACTIVE: u8 = 3;
+/// Exists while the host shuts down.
+pub const STOPPING: &str = "/run/testbed-stopping";
 
 #[derive(Parser)]
 #[command(name = "systemctl", version)]
@@ -169,7 +171,8 @@ fn show(arguments: &Arguments, units: &[String]) -> Result<()> {
         Ok(())
     };
     if units.is_empty() {
-        return print(&[("SystemState", "running".to_owned())]);
+        let state = if Path::new(STOPPING).exists() { "stopping" } else { "running" };
+        return print(&[("SystemState", state.to_owned())]);
     }
     for name in units {
         let status = status_of(name)?;

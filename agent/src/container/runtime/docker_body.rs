@@ -20,6 +20,9 @@ use crate::container::profile::LABEL_TASK;
 use crate::container::user::can_switch;
 use crate::container::{open_files, priority};
 
+/// The kernel's default period of a CPU limit.
+const CPU_PERIOD_US: i64 = 100_000;
+
 /// The create request. `image` is the resolved reference.
 pub(super) fn body(container: &NewContainer, image: String) -> ContainerCreateBody {
     let first = container.addresses.first();
@@ -51,6 +54,7 @@ pub(super) fn body(container: &NewContainer, image: String) -> ContainerCreateBo
 fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
     let limits = &container.limits;
     let bytes = |value: u64| Some(i64::try_from(value).unwrap_or(i64::MAX));
+    let cpu_quota = (limits.cpu_millis > 0).then(|| i64::from(limits.cpu_millis) * CPU_PERIOD_US / 1_000);
     let switches = can_switch(container.user, &container.capabilities);
     // Init systems refuse a `/run` that everybody can write to.
     let (open, private): (Vec<_>, Vec<_>) =
@@ -64,7 +68,9 @@ fn host_config(container: &NewContainer, network: Option<&Name>) -> HostConfig {
         memory: bytes(limits.memory_bytes),
         // Equal to the memory limit, which disables swap.
         memory_swap: bytes(limits.memory_bytes),
-        nano_cpus: Some(i64::from(limits.cpu_millis) * 1_000_000),
+        // Docker refuses `NanoCpus` above the number of cores, also at a start after the server was made smaller.
+        cpu_period: cpu_quota.map(|_| CPU_PERIOD_US),
+        cpu_quota,
         cpu_shares: priority::cpu_shares(container.class),
         memory_reservation: priority::memory_reservation(container.class, limits.memory_bytes),
         // The agent sets a negative score after the start. Without `CAP_SYS_RESOURCE`, as in LXC, runc would fail on it.

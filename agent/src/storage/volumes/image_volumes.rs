@@ -85,7 +85,7 @@ fn name_for(staging: &Path, path: &str) -> io::Result<Name> {
 
 /// Whether it has a file that Docker did not copy from the image. Such a copy has the image's modification time, and its inode
 /// was last changed between the creation and the start of the container, which no process inside can fake.
-fn is_written(volume: &ImageVolume) -> io::Result<bool> {
+pub(crate) fn is_written(volume: &ImageVolume) -> io::Result<bool> {
     let at = |seconds: i64, nanos: i64| {
         Timestamp(u64::try_from(seconds.saturating_mul(1_000) + nanos / 1_000_000).unwrap_or_default())
     };

@@ -308,6 +308,8 @@ async fn users_and_relaxations_apply_and_survive_a_reboot() {
         (rendered.user, rendered.capabilities) = (ROOT, words(&["SETUID", "SETGID", "CHOWN"]));
         (rendered.files, rendered.volumes) = (files.clone(), vec![volume("data", "/data")]);
         rendered.tmpfs = vec![TmpfsSpec { path: "/srv".to_owned(), bytes: 1 << 20 }];
+        // More cores than the host has, as after it was made smaller.
+        rendered.limits.cpu_millis = 1_024_000;
         (rendered.options.writable_root, rendered.options.entrypoint) =
             (true, Some(words(&["sleep", "999"])));
     });

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use muster_model::ids::{Generation, HostId, MemberId};
-use muster_model::observed::{ContainerState, ENGINE_NOT_ANSWERING, MemberStatus, Report, TaskAnswer};
+use muster_model::observed::{
+    ContainerState, ENGINE_NOT_ANSWERING, MemberStatus, Report, SHUTTING_DOWN, TaskAnswer,
+};
 use muster_model::plan::PORTS_UNREACHABLE;
 
 use super::failures::with_failure;
@@ -12,7 +14,8 @@ use crate::facts::disk_space;
 use crate::kinds::{self, gateway::routes::is_gateway};
 use crate::model::observed::Observed;
 use crate::state::command::{Command, CommandKind, Observation};
-use crate::state::{Host, Member, Phase, State};
+use crate::state::format::FORMAT_6;
+use crate::state::{Host, Member, Phase, ShutdownChange, State};
 
 /// The most members that an inventory lists; others appear once these are gone. A compromised host could report any number,
 /// and every change of the list is a log entry.
@@ -35,8 +38,18 @@ pub fn from_report(state: &State, id: &HostId, report: &Report) -> Vec<Command> 
     if host.is_up() {
         commands.extend(observation(state, id, report));
         commands.extend(inventory(state, id, host, report));
+        commands.extend(shutdown(state, id, host, report));
     }
     commands
+}
+
+/// Records that the host is shutting down, unless maintenance has already stopped its members.
+fn shutdown(state: &State, id: &HostId, host: &Host, report: &Report) -> Option<Command> {
+    let is_new = state.format >= FORMAT_6 && host.shutdown.is_none() && !host.resting;
+    (is_new && report.conditions.iter().any(|it| it.code == SHUTTING_DOWN)).then(|| {
+        let (host, boot) = (id.clone(), report.boot.clone());
+        Command::internal(CommandKind::HostShutdown { host, boot, change: ShutdownChange::Announce })
+    })
 }
 
 /// Records what runs on a host after a recovery, once its agent has a plan of the current incarnation.

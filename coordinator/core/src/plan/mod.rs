@@ -294,9 +294,9 @@ fn runs(state: &State, member: &Member) -> bool {
 }
 
 /// Whether the member's guard, if any, is checked before a stop. It is skipped for stops by a procedure, for outages that an
-/// operator accepted, and for a fenced primary.
+/// operator accepted, for a shutdown, and for a fenced primary.
 fn is_guarded(state: &State, id: MemberId, member: &Member) -> bool {
-    let accepted = state.hosts.get(&member.host).is_some_and(|host| host.resting && host.outage_accepted);
+    let accepted = state.hosts.get(&member.host).is_some_and(|host| host.resting && host.accepts_outage());
     let guarded = member.started && !member.unguarded && !accepted && !fences::is_held(state, id, member);
     guarded || member.rendering.as_ref().is_none_or(|rendering| rendering.guard.is_none())
 }

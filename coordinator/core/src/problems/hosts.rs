@@ -1,14 +1,15 @@
 //! The problems of hosts.
 
 use muster_model::ids::Name;
-use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL, TRIAL_FAILED};
+use muster_model::observed::{DISK_FULL, DISK_NEARLY_FULL, SHUTTING_DOWN, TRIAL_FAILED};
+use muster_model::spec::Size;
 use muster_model::view::{Handling, ProblemType};
 
 use super::check::{Found, Platform, checks};
-use crate::facts::mass_failure_hold;
+use crate::facts::{mass_failure_hold, policy_of};
 use crate::placement::scheduler::not_encrypted;
 use crate::plan::telemetry::bridge;
-use crate::state::{Host, State};
+use crate::state::{Host, Member, State};
 
 /// The id of a host's outage, whatever its type.
 pub fn id(host: &Host) -> String {
@@ -53,7 +54,10 @@ checks!(
                     )
                 }
                 None => {
-                    let why = "its agent sends no heartbeats; check that the server is running";
+                    let why = match host.conditions.iter().any(|it| it.code == SHUTTING_DOWN) {
+                        true => "it was shut down; start the server",
+                        false => "its agent sends no heartbeats; check that the server is running",
+                    };
                     (ProblemType::HostDown, format!("host {name} is down"), host.since, why)
                 }
             };
@@ -79,7 +83,7 @@ checks!(
         for (host, shown) in state.hosts.values().zip(&view.hosts) {
             let (name, impairment) = (&host.name, host.impaired.as_ref().filter(|_| has_failed(host)));
             let is_reported = |code: &str| {
-                [DISK_FULL, DISK_NEARLY_FULL, TRIAL_FAILED].contains(&code)
+                [DISK_FULL, DISK_NEARLY_FULL, SHUTTING_DOWN, TRIAL_FAILED].contains(&code)
                     || impairment.is_some_and(|it| it.cause.code() == code)
             };
             for condition in shown.conditions.iter().filter(|it| !is_reported(&it.code)) {
@@ -90,6 +94,53 @@ checks!(
                         explain(name),
                     )
                     .id(format!("host-check/{}/{name}", condition.code));
+            }
+        }
+    }
+
+    /// The scheduler never places such members, so the server has been made smaller.
+    fn host_size(Platform { state, .. }: &Platform<'_>, found: &mut Found) {
+        for (id, Host { name, facts, .. }) in
+            state.hosts.iter().filter(|(_, host)| host.facts.memory_bytes > 0)
+        {
+            let is_counted = |row: &&Member| {
+                row.started
+                    && state.services.get(&row.slot.service).is_some_and(|it| !policy_of(it).auxiliary)
+            };
+            let members = state.members_on(id).map(|(_, row)| row).filter(is_counted);
+            let limits = Vec::from_iter(
+                members.filter_map(|row| Some((&row.slot, &row.rendering.as_ref()?.rendered.limits))),
+            );
+            let memory: u64 = limits.iter().map(|(_, it)| it.memory_bytes).sum();
+            let lacks_memory = (memory > facts.memory_bytes).then(|| {
+                let (has, needs) = (Size(facts.memory_bytes >> 20 << 20), Size(memory));
+                format!(
+                    "it has {has} of memory, and their limits add up to {needs}; the kernel kills apps first"
+                )
+            });
+            let lacks_cores = limits
+                .iter()
+                .filter(|(_, it)| u64::from(it.cpu_millis) > facts.cpu_millis)
+                .map(|(slot, _)| {
+                    format!(
+                        "`resources.cpus` of {slot} exceeds the number of its cores ({})",
+                        facts.cpu_millis / 1_000
+                    )
+                });
+            let details = Vec::from_iter(lacks_memory.iter().cloned().chain(lacks_cores));
+            if !details.is_empty() {
+                found
+                    .problem(
+                        ProblemType::HostImpaired,
+                        name,
+                        format!("host {name} has become too small for its members"),
+                        explain(name),
+                    )
+                    .only_advice(lacks_memory.is_none())
+                    .details(details)
+                    .details([format!(
+                        "enlarge the server, lower `resources`, or run `muster host drain {name}`"
+                    )]);
             }
         }
     }
@@ -105,6 +156,8 @@ checks!(
         for host in platform.state.hosts.values().filter(|host| host.is_in_maintenance()) {
             let name = &host.name;
             let (how, command) = match (host.resting, host.is_up()) {
+                (_, true) if host.shutdown.is_some() => ("is shutting down", explain(name)),
+                (_, false) if host.shutdown.is_some() => ("has shut down", explain(name)),
                 (true, false) => ("is in maintenance, and down", explain(name)),
                 (true, true) => ("is in maintenance", format!("muster host uncordon {name}")),
                 (false, _) => ("is entering maintenance", explain(name)),

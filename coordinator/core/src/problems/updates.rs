@@ -42,6 +42,23 @@ checks!(
         }
     }
 
+    fn joint_reboot(platform: &Platform<'_>, found: &mut Found) {
+        let mut hosts: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for host in platform.state.hosts.values() {
+            if let Some(time) = host.facts.packages.as_ref().and_then(|it| it.reboot_time.as_deref()) {
+                hosts.entry(time).or_default().push(host.name.as_str());
+            }
+        }
+        for (time, names) in hosts.iter().filter(|(_, names)| names.len() > 1) {
+            let summary =
+                format!("unattended-upgrades reboots hosts {} together, at {time}", names.join(", "));
+            found.advice(names[0], summary, "muster patch").details([
+                "services are down until they return; give each host its own `Unattended-Upgrade::Automatic-Reboot-Time` in \
+                 /etc/apt/apt.conf.d/50unattended-upgrades, or turn `Automatic-Reboot` off and run `muster patch` weekly",
+            ]);
+        }
+    }
+
     fn patch(&Platform { state, now, .. }: &Platform<'_>, found: &mut Found) {
         let members = state.members.values().filter(|member| member.started && member.is_planned());
         let images = members.filter_map(|member| {

@@ -24,6 +24,7 @@ pub use hosts::maintenance::{refusal as maintenance_refusal, rests, waits as mai
 pub use hosts::publish::publish;
 pub use hosts::queue::waiting as queued_moves;
 pub use hosts::removal::{Release, release as release_host};
+pub use hosts::shutdown::is_being_prepared as prepares_shutdown;
 pub use jobs::{launch_blocker, one_off, rehearsal, run_refusal};
 pub use members::dependencies::{awaited_prerequisite, due_jobs};
 pub use members::expand::kept_image;
@@ -98,8 +99,10 @@ pub const ALL: &[(&str, Reconciler)] = &[
     // Before `operate`, so that a cancellation makes the step that would inject the fault stale.
     ("drills", Reconciler::Timed(drill_schedule::drills)),
     ("procedure", Reconciler::Timed(operations::procedure::due)),
+    ("shutdown", Reconciler::Timed(hosts::shutdown::shutdown)),
     ("drain", Reconciler::Timed(hosts::drain::drain)),
     ("maintenance", Reconciler::Timed(hosts::maintenance::maintenance)),
+    ("spread", Reconciler::Timed(members::spread::spread)),
     ("repair", Reconciler::Timed(members::repair::repair)),
     ("rollout", Reconciler::OnChange(operations::rollout::rollout)),
     ("asked", Reconciler::Timed(operations::pending_restart::asked)),

@@ -114,7 +114,7 @@ pub fn host(state: &State, id: &HostId, now: Timestamp) -> Option<ExplainView> {
 fn prepared(state: &State, id: &HostId, now: Timestamp) -> Vec<String> {
     let Some(row) = state.hosts.get(id) else { return Vec::new() };
     if !row.resting {
-        let waits = maintenance_waits(state, id, row.outage_accepted, now);
+        let waits = maintenance_waits(state, id, row.accepts_outage(), now);
         return waits.into_iter().map(|why| format!("waiting: {why}")).collect();
     }
     if rests(state, id) {

@@ -103,6 +103,7 @@ mod service_entries;
 mod settings_checks;
 mod shared_volumes;
 mod shut_out;
+mod shutdowns;
 mod single_etcd;
 mod sites;
 mod spares;

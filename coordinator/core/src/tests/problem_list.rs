@@ -134,10 +134,20 @@ fn of_hosts(check: &str) -> Option<Case> {
         "disk-stop" => Case::of(super::disk_space::with_stop()),
         "trial" => with_condition(TRIAL_FAILED),
         "host-check" => with_condition("clock"),
+        "host-size" => {
+            Case::changed(web(), |world| Arc::make_mut(&mut host(world).facts).memory_bytes = 1 << 20)
+        }
         "host-joining" => Case::changed(web(), |world| {
             (host(world).boot, host(world).liveness) = (None, crate::state::Liveness::Down);
         }),
         "maintenance" => Case::changed(web(), |world| host(world).scheduling = Scheduling::Maintenance),
+        "joint-reboot" => Case::changed(web(), |world| {
+            let packages =
+                json!({ "security": 0, "reboot": false, "listed": world.now, "reboot_time": "02:00" });
+            for host in world.state.hosts.values_mut() {
+                Arc::make_mut(&mut host.facts).packages = parsed(packages.clone());
+            }
+        }),
         "unencrypted-host" => Case::changed(web(), |world| {
             Arc::make_mut(&mut service(world, "web").spec).place.encrypted = true;
         }),

@@ -160,7 +160,8 @@ pub(super) fn unpatched() -> World {
     let (facts, at) =
         (Arc::make_mut(&mut world.state.hosts.get_mut(&host_id(1)).unwrap().facts), world.state.at);
     facts.builds.insert("a".to_owned(), Build { at, recipe: None });
-    facts.packages = Some(HostPackages { security: 2, reboot: false, since: Some(at), listed: at });
+    facts.packages =
+        Some(HostPackages { security: 2, reboot: false, since: Some(at), listed: at, reboot_time: None });
     world
 }
 

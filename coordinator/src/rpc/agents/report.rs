@@ -4,7 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use muster_core::state::State;
-use muster_core::state::format::FORMAT_5;
+use muster_core::state::format::{FORMAT_5, FORMAT_6};
 use muster_model::ids::HostId;
 use muster_model::observed::{Condition, Report};
 use muster_model::plan::ANSWER_LEN_MAX;
@@ -58,6 +58,9 @@ pub fn read(json: &[u8], state: &State, host: &HostId) -> serde_json::Result<Rep
 fn limit_inventory(report: &mut Report, state: &State) {
     report.facts.fingerprints.take_if(|all| all.len() > IMAGES_MAX || state.format < FORMAT_5);
     report.facts.packages.take_if(|_| state.format < FORMAT_5);
+    if let Some(packages) = report.facts.packages.as_mut().filter(|_| state.format < FORMAT_6) {
+        packages.reboot_time = None;
+    }
     let builds = std::mem::take(&mut report.facts.builds).into_iter();
     report.facts.builds = builds
         .filter(|(key, _)| key.len() <= NAME_LEN_MAX && state.format >= FORMAT_5)
@@ -73,7 +76,7 @@ fn limit_kept_data(report: &mut Report, state: &State) {
     report.facts.unmounted.truncate(if is_stored { QUARANTINED_MAX } else { 0 });
     for found in &mut report.facts.quarantine {
         found.volumes.truncate(if is_stored { KEPT_VOLUMES_MAX } else { 0 });
-        found.seal.take_if(|_| state.format < muster_core::state::format::FORMAT_6);
+        found.seal.take_if(|_| state.format < FORMAT_6);
     }
 }
 

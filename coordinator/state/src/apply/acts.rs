@@ -15,6 +15,7 @@ use super::{
 };
 use crate::model::rollback::Scope;
 use crate::state::command::{Act, LogMeta, NewBlock, Rejected};
+use crate::state::format::FORMAT_6;
 use crate::state::secret_is_of;
 use crate::state::{Member, Phase, Removal, Rendering, Service, ServiceParent, State};
 
@@ -268,7 +269,9 @@ fn place(
     }
     refuse_taken(state, host, &host_name, &member.addresses)?;
     let about = slot.to_string();
-    state.members.insert(id, member);
+    let is_sibling = |other: &Member| other.is_of(&slot.service) && other.slot != *slot && other.is_planned();
+    let crowded = state.format >= FORMAT_6 && state.members.on(host).any(|(_, other)| is_sibling(other));
+    state.members.insert(id, Member { crowded, ..member });
     state.next_member = id.next();
     event(state, meta, &about, &reason::member_placed(id, &host_name));
     Ok(())

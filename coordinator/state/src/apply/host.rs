@@ -11,7 +11,7 @@ use muster_model::view::Scheduling;
 use super::{Refusal, event, fresh, reason, refusals, touch_services_on, unfit, unknown};
 use crate::state::command::{HostRegistration, LogMeta, NewBlock, Rejected};
 use crate::state::{Host, Liveness, Member, Phase, State};
-use crate::state::{Impaired, key_holders};
+use crate::state::{Impaired, Shutdown, ShutdownChange, key_holders};
 
 /// The maximum number of hosts of one platform.
 const HOSTS_MAX: usize = 256;
@@ -54,6 +54,7 @@ pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Res
         scheduling: Scheduling::Open,
         outage_accepted: false,
         resting: false,
+        shutdown: None,
         facts: Arc::default(),
         engine: (false, meta.at),
         conditions: Vec::new(),
@@ -235,6 +236,7 @@ pub fn scheduling(
 ) -> Result<(), Refusal> {
     let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
     let rested = host.resting && scheduling != Scheduling::Maintenance;
+    host.shutdown = None;
     host.outage_accepted = outage && scheduling == Scheduling::Maintenance;
     if host.scheduling != scheduling {
         host.scheduling = scheduling;
@@ -245,6 +247,43 @@ pub fn scheduling(
     }
     if rested {
         set_resting(state, id, false, meta);
+    }
+    Ok(())
+}
+
+/// A change that is repeated, or belongs to an earlier shutdown, has no effect.
+pub fn shutdown(
+    state: &mut State,
+    id: &HostId,
+    boot: &BootId,
+    change: ShutdownChange,
+    meta: LogMeta,
+) -> Result<(), Refusal> {
+    let host = state.hosts.get_mut(id).ok_or_else(|| unknown("host", id))?;
+    let (name, before, outage) = (host.name.to_string(), host.scheduling, host.outage_accepted);
+    match (change, &mut host.shutdown) {
+        (ShutdownChange::Announce, None) => {
+            require_current_boot(host, boot)?;
+            scheduling(state, id, Scheduling::Maintenance, outage, meta)?;
+            let joint = state.hosts.values().any(|other| other.shutdown.is_some());
+            for other in state.hosts.values_mut().filter_map(|other| other.shutdown.as_mut()) {
+                other.joint = true;
+            }
+            let new =
+                Shutdown { boot: boot.clone(), since: meta.at, scheduling: before, joint, released: false };
+            if let Some(host) = state.hosts.get_mut(id) {
+                (host.shutdown, host.version) = (Some(new), meta.index);
+            }
+        }
+        (ShutdownChange::Release, Some(shutdown)) if shutdown.boot == *boot => {
+            (shutdown.released, host.version) = (true, meta.index);
+        }
+        (ShutdownChange::End, Some(shutdown)) if shutdown.boot == *boot => {
+            let earlier = shutdown.scheduling;
+            event(state, meta, &name, &reason::host_shutdown_ended());
+            scheduling(state, id, earlier, outage, meta)?;
+        }
+        _ => {}
     }
     Ok(())
 }

@@ -121,6 +121,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::SetScheduling { host, scheduling, outage } => {
             host::scheduling(state, host, *scheduling, *outage, meta)?;
         }
+        Kind::HostShutdown { host, boot, change } => host::shutdown(state, host, boot, *change, meta)?,
         Kind::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
         Kind::RemoveHost { host } => host::remove(state, host, meta)?,
         Kind::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,

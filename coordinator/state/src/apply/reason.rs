@@ -39,6 +39,7 @@ muster_model::reasons! {
     "docker-stopped-responding" fn docker_stopped_responding() => "Docker is not responding";
     "host-condition" fn host_condition(condition: &str, detail: &str) => "{condition}: {detail}";
     "host-entered-maintenance" fn host_entered_maintenance() => "stopping all members for maintenance";
+    "host-shutdown-ended" fn host_shutdown_ended() => "the maintenance for its shutdown has ended";
     "host-removed" fn host_removed() => "removed from the platform";
     "ca-rotation-started" fn ca_rotation_started() =>
         "CA rotation started; the old CA stays trusted until all certificates are reissued";

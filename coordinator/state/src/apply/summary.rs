@@ -30,6 +30,7 @@ pub fn of(what: &Kind) -> String {
             let outage = if *outage { ", an outage is accepted" } else { "" };
             format!("scheduling of host {host}: {scheduling:?}{outage}")
         }
+        Kind::HostShutdown { host, change, .. } => format!("shutdown of host {host}: {change:?}"),
         Kind::RestHost { host, .. } => format!("rest of host {host}"),
         Kind::PinImage { service, pin, .. } => format!("pin image {} of service {service}", pin.image),
         Kind::Deploy { pins, .. } => format!("deploy {}", list(pins.values().map(|pin| &pin.image))),

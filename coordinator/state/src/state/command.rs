@@ -157,6 +157,13 @@ pub enum CommandKind {
         /// The newest [`crate::state::State::fence`] of the services on it when it was decided.
         seen: LogIndex,
     },
+    /// Begins, advances or ends a host's shutdown. Only in state format 6.
+    HostShutdown {
+        host: HostId,
+        /// The run of the agent that announced it.
+        boot: BootId,
+        change: super::ShutdownChange,
+    },
     /// Removes a host permanently. It must be empty, or be down and have no active members.
     RemoveHost { host: HostId },
     /// Makes a spec the desired state. It was validated before it was proposed, and is not validated again.

@@ -26,7 +26,7 @@ pub const HISTORY: &[(u32, &str)] = &[
     (
         FORMAT_6,
         "classes, disk usage and limits, members that are stopped for disk space, restricted databases, superseded volumes, \
-         raised memory limits, forwarders",
+         raised memory limits, forwarders, shutdowns, automatic reboots, crowded members",
     ),
 ];
 

@@ -43,6 +43,32 @@ pub struct Impaired {
     pub held: Vec<Name>,
 }
 
+/// A shutdown that a host's agent has announced. The host is in maintenance while it lasts (ADR 62).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shutdown {
+    /// The run of the agent that announced it.
+    pub boot: BootId,
+    pub since: Timestamp,
+    /// The host's scheduling before and afterwards.
+    pub scheduling: Scheduling,
+    /// It has overlapped with the shutdown of another host.
+    pub joint: bool,
+    /// The host was released to stop its members itself.
+    pub released: bool,
+}
+
+/// A change of a host's [`Shutdown`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ShutdownChange {
+    /// Puts the host into maintenance.
+    Announce,
+    /// Sets [`Shutdown::released`].
+    Release,
+    /// Restores the host's scheduling.
+    End,
+}
+
 /// One host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Host {
@@ -84,6 +110,9 @@ pub struct Host {
     /// In maintenance: its plan stops every member. Written by `RestHost`, ended with the maintenance.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resting: bool,
+    /// An operator's change of `scheduling` ends it. Only in state format 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shutdown: Option<Shutdown>,
     /// Written by reports.
     pub facts: Arc<HostFacts>,
     /// Whether Docker responds, and when that last changed.
@@ -130,6 +159,12 @@ impl Host {
     #[must_use]
     pub fn works(&self) -> bool {
         self.is_up() && !self.resting
+    }
+
+    /// Whether its maintenance stops the members even if a service cannot spare them.
+    #[must_use]
+    pub const fn accepts_outage(&self) -> bool {
+        self.outage_accepted || self.shutdown.is_some()
     }
 
     /// Whether it is in maintenance, during which its unresponsive members are not replaced.

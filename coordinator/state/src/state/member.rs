@@ -185,6 +185,9 @@ pub struct Member {
     pub told: Option<u64>,
     /// When it was placed.
     pub placed_at: Timestamp,
+    /// It was placed beside another member of its service. Only in state format 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub crowded: bool,
 }
 
 impl Member {
@@ -220,6 +223,7 @@ impl Member {
             seen_under: 0,
             told: None,
             placed_at: at,
+            crowded: false,
         }
     }
 

@@ -59,7 +59,7 @@ pub use disk::{DiskHistory, Forecast, HostDisk, HourlyLows, StoppedRun};
 pub use entry::{DnsChallenge, Entry};
 pub use fence::{Fence, FenceChange, FenceStage, FenceTimes};
 pub use history::{Creation, History, RevisionRecord};
-pub use host::{Host, Impaired, Liveness, Silence};
+pub use host::{Host, Impaired, Liveness, Shutdown, ShutdownChange, Silence};
 pub use job::{JobChange, JobResult, JobRun, JobState, NextRun, RunEnd, Trigger};
 pub use kept::{DirectoryRecall, KEPT_MAX, KeptSet, LeftBehind};
 pub use member::{Drain, DrainChange, Member, Phase, Rendering, Start};

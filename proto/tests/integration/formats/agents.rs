@@ -54,6 +54,7 @@ fn coordinator_messages() -> [to_agent::Message; 8] {
         to_agent::Message::Ack(Ack {
             fenced: Vec::new(),
             protected_images: None,
+            preparing_shutdown: false,
             sequence: 5,
             coordinators: vec!["10.0.0.1:7400".into(), "10.0.0.2:7400".into()],
             down: vec![down],

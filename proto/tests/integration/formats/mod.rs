@@ -15,6 +15,7 @@ mod monitoring;
 mod outages;
 mod raft;
 mod schema;
+mod shutdown;
 mod updates;
 
 use std::collections::BTreeSet;
@@ -44,7 +45,7 @@ struct StoredMessage {
 
 /// The examples of each package, oldest format first. A later format has only the messages that changed. In the examples of
 /// earlier formats, new fields have their defaults.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 14] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 15] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("builds", vec![builds::first()]),
@@ -57,6 +58,7 @@ fn packages() -> [(&'static str, Vec<Vec<Example>>); 14] {
         ("monitoring", vec![monitoring::first()]),
         ("outages", vec![outages::first()]),
         ("raft", vec![raft::first(), raft::second(), raft::third()]),
+        ("shutdown", vec![shutdown::first()]),
         ("updates", vec![updates::first()]),
         ("activity", vec![activity::first()]),
         ("commands", vec![commands::first()]),

@@ -2,7 +2,7 @@
 //!
 //! A client writes to every member that its own host does not cut off, and to a standby once it is known to be ready.
 //! No member may serve after its successor, a move
-//! may lose no write, and a failover none older than `max_loss`. Kept data disappears only after a move whose successor has
+//! or a shutdown may lose no write, and a failover none older than `max_loss`. Kept data disappears only after a move whose successor has
 //! served, and moves leave none behind. At the end, the app fills its disk.
 
 mod copies;
@@ -24,6 +24,7 @@ pub use self::full_disk::FullDisk;
 use crate::oracle::unfinished;
 use crate::restores::Quarantine;
 use crate::scenario::{Failure, RunStats, end_faults, outcome};
+use crate::shutdowns;
 use crate::uses::APP;
 use crate::world::{MessageFaults, World, name};
 
@@ -110,6 +111,7 @@ impl Run {
         self.repair()?;
         self.check_leftovers(moved, has_standby)?;
         if has_standby {
+            self.reboot()?;
             let (at, until) = (self.place().ok_or("the app has no member")?, self.world.now + OUTAGE);
             match self.world.rng.chance(500) {
                 true => self.world.hosts[at].power_cut(until),
@@ -120,6 +122,18 @@ impl Run {
         let repaired = repaired.max(self.repair()?);
         self.fill_disk()?;
         Ok(repaired.max(self.repair()?))
+    }
+
+    /// The app's host shuts down, which must lose nothing.
+    fn reboot(&mut self) -> Result<(), String> {
+        let (at, lost) = (self.place().ok_or("the app has no member")?, self.lost);
+        shutdowns::begin(&mut self.world, at, OUTAGE);
+        self.await_successor("a shutdown")?;
+        while self.world.hosts[at].on(self.world.now) {
+            self.tick()?;
+        }
+        self.repair()?;
+        if self.lost > lost { Err("a shutdown lost writes".to_owned()) } else { Ok(()) }
     }
 
     fn place(&self) -> Option<usize> {
@@ -134,7 +148,7 @@ impl Run {
         let (now, until, peer) =
             (world.now, world.now + world.rng.between(1_000, 25_000), (at + 1) % world.hosts.len() + 1);
         let host = &mut world.hosts[at];
-        match world.rng.below(13) {
+        match world.rng.below(14) {
             0 => host.power_cut(until),
             1 | 2 => {
                 host.isolate(until);
@@ -148,6 +162,7 @@ impl Run {
             8 => world.lose_leader(now + 3_000),
             9 => self.steer(Verb::Cancel),
             10 => host.lossy = (until + 20_000, 500),
+            11 => shutdowns::begin(world, at, until - now),
             _ => self.request_move(),
         }
     }

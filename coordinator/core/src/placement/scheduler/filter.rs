@@ -249,7 +249,6 @@ fn cpu(request: &Request<'_>, id: &HostId, host: &Host) -> Result<(), Exclusion>
     let has = host.facts.cpu_millis * CPU_OVERCOMMIT;
     let used = reserved_total(request, id, |l| u64::from(l.cpu_millis));
     let wanted = u64::from(request.layout.limits.cpu_millis);
-    // Docker refuses to create a container whose limit exceeds the number of cores.
     pass_if(wanted <= host.facts.cpu_millis, || Exclusion::TooFewCores {
         millis: host.facts.cpu_millis,
         wanted,

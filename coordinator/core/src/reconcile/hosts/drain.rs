@@ -159,5 +159,10 @@ fn recent_failure<'a>(
     now: Timestamp,
 ) -> Option<&'a Operation> {
     let mut same = state.operations.values().filter(|op| op.service == *name && op.kind == *wanted);
-    same.rfind(|op| op.outcome.is_some_and(|(at, outcome)| outcome != Outcome::Done && now.since(at) < PAUSE))
+    // A shutdown cannot wait for the pause, so it gets one attempt of its own.
+    let shutdowns =
+        state.members.of(name).filter_map(|(_, row)| state.hosts.get(&row.host)?.shutdown.as_ref());
+    let since = shutdowns.map(|shutdown| shutdown.since).max();
+    let is_recent = |at: Timestamp| now.since(at) < PAUSE && since.is_none_or(|since| at >= since);
+    same.rfind(|op| op.outcome.is_some_and(|(at, outcome)| outcome != Outcome::Done && is_recent(at)))
 }

@@ -23,24 +23,38 @@ pub fn maintenance(state: &State, now: Timestamp) -> Vec<Command> {
         return Vec::new();
     }
     let mut commands = queue::start(state, is_entering, now);
-    for (id, host) in state.hosts.iter().filter(|(_, host)| is_entering(host)) {
-        if waits(state, id, host.outage_accepted, now).is_empty() && moves_off(state, id, now).is_empty() {
-            let seen =
-                services_on(state, id).iter().map(|name| state.fence(name)).max().unwrap_or(LogIndex(0));
-            commands.push(Command::internal(CommandKind::RestHost { host: id.clone(), seen }));
-        }
+    for (id, host) in state.hosts.iter().filter(|(_, host)| is_entering(host) && host.shutdown.is_none()) {
+        commands.extend(is_ready(state, id, host, now).then(|| rest(state, id)));
     }
     commands
+}
+
+/// Whether nothing is left to move or to wait for.
+pub(super) fn is_ready(state: &State, id: &HostId, host: &Host, now: Timestamp) -> bool {
+    waits(state, id, host.accepts_outage(), now).is_empty() && moves_off(state, id, now).is_empty()
+}
+
+/// The command that stops all members of a host.
+pub(super) fn rest(state: &State, id: &HostId) -> Command {
+    let seen = services_on(state, id).iter().map(|name| state.fence(name)).max().unwrap_or(LogIndex(0));
+    Command::internal(CommandKind::RestHost { host: id.clone(), seen })
 }
 
 fn is_entering(host: &Host) -> bool {
     host.is_in_maintenance() && host.works()
 }
 
+/// Whether an operation that starts now can still end before the host goes away.
+fn has_time(host: &Host) -> bool {
+    host.shutdown.as_ref().is_none_or(|it| !it.released && host.boot.as_ref() == Some(&it.boot))
+}
+
 /// The next move of each service group that no operation has locked.
 pub(super) fn moves(state: &State, now: Timestamp) -> Vec<Move> {
-    let entering =
-        state.hosts.iter().filter(|(_, host)| is_entering(host) && mass_failure_hold(state).is_none());
+    let entering = state
+        .hosts
+        .iter()
+        .filter(|(_, host)| is_entering(host) && has_time(host) && mass_failure_hold(state).is_none());
     entering.flat_map(|(id, _)| moves_off(state, id, now)).collect()
 }
 
@@ -91,13 +105,17 @@ fn can_go(state: &State, name: &Name, id: &HostId, now: Timestamp) -> bool {
         state.services.get(name).and_then(|row| layout_of(name, row)).is_none_or(|layout| layout.has_data);
     let mut here = state.members_of(name).into_iter().filter(|(_, (_, m))| m.host == *id);
     let mut members = state.members.of(name).filter(|(_, row)| row.host == *id);
-    members.all(|(member, _)| Group::of(state, member).map_or(!has_data, |group| group.standby().is_some()))
+    // A shutdown has no time for a full copy.
+    let can_copy = state.hosts.get(id).is_some_and(|host| host.shutdown.is_none());
+    let has_standby =
+        |group: Group<'_>| group.standby().is_some() && (can_copy || group.has_usable_copy().is_ok());
+    members.all(|(member, _)| Group::of(state, member).map_or(!has_data, has_standby))
         && stops(state, name, id, now).is_some()
         && here.any(|(slot, _)| drain::stays(state, name, slot, id, now).is_none())
 }
 
 /// Why the service stops without this host.
-fn stops(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<String> {
+pub(super) fn stops(state: &State, name: &Name, id: &HostId, now: Timestamp) -> Option<String> {
     if prerequisites::is_dormant(state, name) || disk_space::is_stopped_on(state, name, id) {
         return None;
     }
@@ -119,10 +137,13 @@ pub fn waits(state: &State, id: &HostId, outage: bool, now: Timestamp) -> Vec<St
 }
 
 /// Whether the members of a host that is entering maintenance only have to leave the gateways before they are stopped.
+/// In a shutdown they leave at once, because the stop does not wait.
 pub fn is_prepared(state: &State, id: &HostId, now: Timestamp) -> bool {
     let host = state.hosts.get(id).filter(|host| is_entering(host));
     host.is_some_and(|host| {
-        mass_failure_hold(state).is_none() && obstacles(state, id, host.outage_accepted, now).is_empty()
+        host.shutdown.is_some()
+            || mass_failure_hold(state).is_none()
+                && obstacles(state, id, host.outage_accepted, now).is_empty()
     })
 }
 

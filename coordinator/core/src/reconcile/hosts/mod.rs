@@ -1,4 +1,4 @@
-//! Reconcilers for hosts: drain, maintenance, address blocks, CA rotation and host plans.
+//! Reconcilers for hosts: drain, maintenance, shutdowns, address blocks, CA rotation and host plans.
 
 pub(crate) mod blocks;
 pub(crate) mod ca_rotation;
@@ -8,3 +8,4 @@ pub(crate) mod publish;
 pub(crate) mod queue;
 mod reason;
 pub(crate) mod removal;
+pub(crate) mod shutdown;

@@ -1,5 +1,6 @@
 //! Orders the operations that vacate hosts, across the platform: first the switchovers, one at a time, and then one bulk copy at a
-//! time. Nothing is stored. Failovers, replacements of lost members and operators' requests do not pass through here.
+//! time. Nothing is stored. Failovers, replacements of lost members and operators' requests do not pass through here, and the
+//! moves off a host that is shutting down do not wait.
 
 use muster_model::ids::{HostId, MemberId, Name, OperationId};
 use muster_model::plan::{Class, CopyStage};
@@ -129,6 +130,9 @@ pub fn all(state: &State, now: Timestamp) -> Vec<(Move, Option<Reason>)> {
         first.map(|first| &wanted[first].service)
     };
     let why = |(index, load): (usize, &Load)| {
+        if state.hosts.get(&wanted[index].host).is_some_and(|host| host.shutdown.is_some()) {
+            return None;
+        }
         let switchover =
             running(Load::Switchover).map(|(id, service)| reason::behind_switchover(id, service));
         let switchover = switchover.or_else(|| ahead(Load::Switchover, index).map(reason::queued_behind));

@@ -12,6 +12,7 @@ pub(super) mod render;
 pub(super) mod repair;
 pub(super) mod retire;
 pub(super) mod revision;
+pub(super) mod spread;
 pub(super) mod start;
 pub(super) mod traffic;
 pub(super) mod unfence;

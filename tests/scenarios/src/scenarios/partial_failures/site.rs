@@ -85,6 +85,19 @@ pub fn settle(platform: &Platform) -> Result<PlatformView> {
     })
 }
 
+/// Moves a service's primary to this host.
+pub fn move_primary(platform: &Platform, service: &str, host: &Host) -> Result<()> {
+    settle(platform)?;
+    let mut members = platform.service(service)?.members;
+    members.retain(|member| member.host.as_str() == host.name());
+    if !members.iter().any(is_primary) {
+        let slot = members.first().context("it has no member there")?.slot.index.to_string();
+        platform.cli.run(&["--yes", "service", "switchover", service, "--to", &slot])?;
+        settle(platform)?;
+    }
+    Ok(())
+}
+
 /// Every S3 server counts as a primary.
 pub fn is_primary(member: &MemberView) -> bool {
     matches!(member.role.as_deref(), Some("leader" | "master") | None)

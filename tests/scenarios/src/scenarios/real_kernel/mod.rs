@@ -13,7 +13,7 @@ use muster_testbed::Host;
 
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
-use crate::scenarios::partial_failures::site::{is_primary, settle};
+use crate::scenarios::partial_failures;
 use crate::suite::{Effect, Scenario, Tier};
 
 pub const SITE: Scenario = Scenario {
@@ -64,15 +64,7 @@ pub fn prepare(platform: &Platform) -> Result<()> {
 
 /// Moves a service's primary to the virtual machine.
 fn move_primary(platform: &Platform, service: &str) -> Result<()> {
-    settle(platform)?;
-    let (host, mut members) = (machine(platform)?, platform.service(service)?.members);
-    members.retain(|member| member.host.as_str() == host.name());
-    if !members.iter().any(is_primary) {
-        let slot = members.first().context("it has no member there")?.slot.index.to_string();
-        platform.cli.run(&["--yes", "service", "switchover", service, "--to", &slot])?;
-        settle(platform)?;
-    }
-    Ok(())
+    partial_failures::site::move_primary(platform, service, &machine(platform)?)
 }
 
 fn reboot(host: &Host) -> Result<()> {

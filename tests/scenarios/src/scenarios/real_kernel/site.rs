@@ -105,10 +105,10 @@ impl Trial<'_> {
         Ok(json!({ "kernel": script(&self.host, "uname -r")?, "system_mib": script(&self.host, OWN_USE)? }))
     }
 
-    /// Runs `act` beside an app `probe` on the virtual machine.
-    fn with_app(&self, command: &str, act: impl FnOnce() -> Result<Value>) -> Result<Value> {
+    /// Runs `act` beside an app `probe` on the virtual machine, which has this stop timeout.
+    fn with_app(&self, command: &str, stop: &str, act: impl FnOnce() -> Result<Value>) -> Result<Value> {
         let app = json!({
-            "kind": "app", "image": "muster/busybox:1.35", "command": ["sh", "-c", command], "stop": { "timeout": "1s" },
+            "kind": "app", "image": "muster/busybox:1.35", "command": ["sh", "-c", command], "stop": { "timeout": stop },
             "place": { "hosts": [self.host.name()] }, "resources": { "memory": "32MiB" },
         });
         self.platform.apply(&self.spec.replacen(
@@ -121,7 +121,7 @@ impl Trial<'_> {
     }
 
     fn memory_limit(&self) -> Result<Value> {
-        self.with_app("until rm /tmp/grow 2>/dev/null; do sleep 1; done; exec tail /dev/zero", || {
+        self.with_app("until rm /tmp/grow 2>/dev/null; do sleep 1; done; exec tail /dev/zero", "1s", || {
             shell(self.platform, "probe", "touch /tmp/grow")?;
             wait("a report of the limit", SOON / 3, || {
                 sleep(Duration::from_millis(300));
@@ -140,11 +140,15 @@ impl Trial<'_> {
     fn blocked_log(&self) -> Result<Value> {
         const STALL: &str = "rounds=/proc/$(pgrep -of 'printf %0[1]6000d')/root/dev/shm/rounds; trap 'fsfreeze -u /' EXIT; \
             fsfreeze -f /; sleep 6; before=$(wc -l <$rounds); sleep 3; echo $(($(wc -l <$rounds) - before))";
-        self.with_app("while sleep 0.2; do printf %016000d 0; echo; echo >>/dev/shm/rounds; done", || {
-            let rounds: u32 = script(&self.host, STALL)?.parse()?;
-            ensure!(rounds > 0, "the app is blocked by its log");
-            Ok(Value::Null)
-        })
+        self.with_app(
+            "while sleep 0.2; do printf %016000d 0; echo; echo >>/dev/shm/rounds; done",
+            "1s",
+            || {
+                let rounds: u32 = script(&self.host, STALL)?.parse()?;
+                ensure!(rounds > 0, "the app is blocked by its log");
+                Ok(Value::Null)
+            },
+        )
     }
 
     /// systemd-networkd removes the addresses that it has not configured.
@@ -193,10 +197,12 @@ impl Trial<'_> {
         is_reported(false).map(|()| Value::Null)
     }
 
-    /// PostgreSQL shuts down cleanly.
+    /// The volume moves with all its writes and PostgreSQL shuts down cleanly, although another app needs 20 s to stop.
     fn reboot(&self) -> Result<Value> {
         let since = script(&self.host, "date +%s")?;
-        let sample = self.outage(|| reboot(&self.host))?;
+        let slow = "trap 'sleep 20; exit' TERM; sleep 9999999 & wait";
+        let sample = self.with_app(slow, "30s", || self.outage(|| reboot(&self.host)))?;
+        ensure!(sample["left_behind"] == 0, "the standby took over: {sample}");
         let log = format!(
             "docker logs --since {since} $(docker ps -qf 'name=db-[0-9]') 2>&1 | grep -m1 'Database cluster state' | grep 'shut down'"
         );
@@ -219,8 +225,9 @@ impl Trial<'_> {
             self.site.appending([Store::Volume], || act().and_then(|()| settle(self.platform).map(drop)))?;
         let (stored, kept) =
             (self.site.lines(Store::Volume)?, self.site.take_kept_lines()?.unwrap_or_default());
+        let gap = lines.windows(2).map(|pair| pair[1] - pair[0]).max();
         lines.retain(|line| !stored.contains(line));
         ensure!(lines.iter().all(|line| kept.contains(line)), "lines are lost: {lines:?}");
-        Ok(json!({ "left_behind": lines.len(), "engines": end(writers, &[])? }))
+        Ok(json!({ "left_behind": lines.len(), "site_gap_ms": gap, "engines": end(writers, &[])? }))
     }
 }

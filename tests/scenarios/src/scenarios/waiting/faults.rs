@@ -4,13 +4,14 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use muster_model::view::EventView;
+use muster_model::view::{EventView, ProblemType};
 use muster_testbed::Host;
 
 use super::site::{Site, Store};
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
-use crate::scenarios::site::SOON;
+use crate::scenarios::site::{SOON, place_of};
+use crate::threads::concurrently;
 
 const MESH: &str = "udp dport 51820";
 
@@ -22,6 +23,10 @@ pub enum Expected {
     AppStays,
     /// The app moves with all its writes.
     Move,
+    /// The app and the primary move, and visitors hardly notice.
+    Switchover,
+    /// No write is lost, wherever the app runs afterwards.
+    Lossless,
     /// The standby takes over, with a small loss.
     Takeover,
     /// The host returns at about the time at which the standby begins to serve.
@@ -38,7 +43,7 @@ const fn case(name: &'static str, expected: Expected, inject: fn(&Site<'_>, &Hos
     Case { name, expected, inject }
 }
 
-pub const CASES: [Case; 12] = [
+pub const CASES: [Case; 15] = [
     case("shared-stall", Expected::NoRepair, shared_stall),
     case("shared-loss", Expected::NoRepair, shared_loss),
     case("lossy-host", Expected::Move, lossy_host),
@@ -51,6 +56,9 @@ pub const CASES: [Case; 12] = [
     case("joint-boot", Expected::AppStays, |site, host| outage(site, host, 0)),
     case("busy-disk", Expected::NoRepair, busy_disk),
     case("absent-agent", Expected::NoRepair, absent_agent),
+    case("reboot", Expected::Switchover, reboot),
+    case("joint-reboot", Expected::Lossless, joint_reboot),
+    case("stale-pid-file", Expected::NoRepair, stale_pid_file),
 ];
 
 fn seconds(count: u64) {
@@ -153,7 +161,7 @@ fn lossy_host(site: &Site<'_>, host: &Host) -> Result<()> {
 
 /// All hosts lose power at once.
 pub fn cut_power(platform: &Platform) -> Result<()> {
-    crate::threads::concurrently(platform.hosts()?, |host| host.kill()).map(drop)
+    concurrently(platform.hosts()?, |host| host.kill()).map(drop)
 }
 
 fn outage(site: &Site<'_>, host: &Host, late: u64) -> Result<()> {
@@ -184,6 +192,35 @@ fn power_loss(site: &Site<'_>, host: &Host) -> Result<()> {
     host.kill()?;
     served_elsewhere(site, host)?;
     host.start()
+}
+
+/// The host also has the floating address and the primary.
+fn reboot(site: &Site<'_>, host: &Host) -> Result<()> {
+    let begin = now_ms();
+    host.shut_down()?;
+    println!("    the shutdown took {} ms", now_ms() - begin);
+    seconds(10);
+    let problems = site.platform.status()?.problems;
+    host.start()?;
+    ensure!(problems.iter().all(|it| it.code != ProblemType::HostDown), "a reboot is reported: {problems:?}");
+    Ok(())
+}
+
+fn joint_reboot(site: &Site<'_>, _: &Host) -> Result<()> {
+    concurrently(site.platform.hosts()?, |host| host.shut_down())?;
+    site.platform.hosts()?.iter().try_for_each(Host::start)
+}
+
+/// The worker serves again, and its earlier log remains.
+fn stale_pid_file(site: &Site<'_>, _: &Host) -> Result<()> {
+    let (host, container) = place_of(site.platform, "worker")?;
+    let starts = || site.platform.cli.run(&["logs", "worker"]).map(|log| log.matches("started").count());
+    let before = starts()?;
+    host.docker(&["kill", &container], SOON)?;
+    seconds(5);
+    site.platform.wait_healthy("worker", SOON)?;
+    ensure!(starts()? == before + 1, "the log of the earlier container is lost");
+    Ok(())
 }
 
 fn network_outage(site: &Site<'_>, _: &Host) -> Result<()> {

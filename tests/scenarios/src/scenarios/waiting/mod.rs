@@ -4,6 +4,7 @@ mod faults;
 pub mod site;
 
 use anyhow::{Result, ensure};
+use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use self::faults::{CASES, Case, Expected};
@@ -12,11 +13,12 @@ use self::site::{Site, Store};
 use crate::cases;
 use crate::clock::now_ms;
 use crate::scenarios::install::tutorial;
+use crate::scenarios::partial_failures::site::move_primary;
 use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "repair-or-wait",
-    what: "shared faults move nothing, an outage waits for the last host, and a takeover loses only what cannot be reached",
+    what: "shared faults move nothing, an outage waits for the last host, a takeover loses only what cannot be reached, and a reboot nothing",
     images: &["traefik", "backup", "backup-postgres-17"],
     runs: 3,
     effect: Effect::Spends,
@@ -26,6 +28,8 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
 
 /// The most that a lost host may cost, in milliseconds of writes.
 const LOSS_MAX: u64 = 5_000;
+/// The longest pause that a reboot may cause, in milliseconds.
+const REBOOT_GAP_MAX: u64 = 3_000;
 /// The events that show a repair.
 const REPAIRS: [&str; 3] = ["host-impaired", "fence-confirmed", "volume-failover"];
 
@@ -45,9 +49,12 @@ impl Writes {
         self.lost.last().zip(self.lost.first()).map_or(0, |(last, first)| last - first)
     }
 
+    fn gap_ms(&self) -> u64 {
+        self.acknowledged.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(u64::MAX)
+    }
+
     fn json(&self) -> Value {
-        let gap = self.acknowledged.windows(2).map(|pair| pair[1] - pair[0]).max();
-        json!({ "acknowledged": self.acknowledged.len(), "lost": self.lost.len(), "lost_ms": self.lost_ms(), "gap_ms": gap })
+        json!({ "acknowledged": self.acknowledged.len(), "lost": self.lost.len(), "lost_ms": self.lost_ms(), "gap_ms": self.gap_ms() })
     }
 }
 
@@ -71,6 +78,11 @@ impl Sample {
             Expected::NoRepair => has_stayed && !self.primary_moved && self.repairs.is_empty(),
             Expected::AppStays => has_stayed,
             Expected::Move => is_lossless && self.app_moved,
+            Expected::Switchover => {
+                let is_short = self.volume.gap_ms().max(self.database.gap_ms()) <= REBOOT_GAP_MAX;
+                is_lossless && self.app_moved && self.primary_moved && self.repairs.is_empty() && is_short
+            }
+            Expected::Lossless => is_lossless,
             Expected::Takeover => is_takeover,
             Expected::OriginalOrTakeover => has_stayed || is_takeover,
         };
@@ -86,7 +98,11 @@ impl Sample {
 impl Site<'_> {
     fn observe(&self, case: &Case) -> Result<Sample> {
         let primary = || self.platform.leader("db").map(|(member, _)| member.slot);
-        let (host, first_primary, begin) = (self.prepare()?, primary()?, now_ms());
+        let host = self.prepare()?;
+        if matches!(case.expected, Expected::Switchover) {
+            self.gather(&host)?;
+        }
+        let (first_primary, begin) = (primary()?, now_ms());
         let [volume, database] = self.appending([Store::Volume, Store::Database], || {
             (case.inject)(self, &host).and_then(|()| self.settle())
         })?;
@@ -102,6 +118,13 @@ impl Site<'_> {
             database,
             repairs,
         })
+    }
+
+    /// Moves the primary and the floating address to this host.
+    fn gather(&self, host: &Host) -> Result<()> {
+        move_primary(self.platform, "db", host)?;
+        self.platform.cli.run(&["--yes", "entry", "move", host.name()])?;
+        self.prepare().map(drop)
     }
 
     fn writes(&self, store: Store, acknowledged: Vec<u64>) -> Result<Writes> {

@@ -46,6 +46,23 @@ pub const WIKI: &str = r#"  wiki:
     routes: [{ host: wiki.example.test, port: 8080 }]
 "#;
 
+/// It needs 20 s to stop, and does not start beside its own pid file.
+const WORKER: &str = r#"  worker:
+    kind: app
+    image: muster/busybox:1.35
+    per_host: true
+    read_only: false
+    user: root
+    stop: { timeout: 30s }
+    command:
+      - sh
+      - -c
+      - |
+        [ ! -e /worker.pid ] || { echo "already running"; exit 1; }
+        echo 1 | dd of=/worker.pid conv=fsync 2>/dev/null; echo started
+        trap 'sleep 20; rm /worker.pid; exit' TERM; sleep 9999999 & wait
+"#;
+
 /// Where a visitor's lines are stored.
 #[derive(Clone, Copy)]
 pub enum Store {
@@ -66,8 +83,9 @@ impl<'a> Site<'a> {
     pub fn extend(site: &mut tutorial::Site<'a>) -> Result<Self> {
         let address = site.platform.hosts()?.iter().map(Host::join_segment).collect::<Result<Vec<_>>>()?[0];
         let file = site.reader.file("platform.yaml");
-        let edge =
-            format!("\n{WIKI}  edge:\n    entry: {{ floating: {{ provider: arp, address: {address} }} }}\n");
+        let edge = format!(
+            "\n{WIKI}{WORKER}  edge:\n    entry: {{ floating: {{ provider: arp, address: {address} }} }}\n"
+        );
         fs::write(&file, fs::read_to_string(&file)?.replacen("\n  edge:\n", &edge, 1))?;
         site.reader.skip_to("Back up");
         site.back_up()?;
