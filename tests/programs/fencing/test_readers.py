@@ -104,3 +104,14 @@ class Readers(Cluster):
             time.sleep(1)
         self.watch(self.leader, needed=True).await_report("blocker", application="forgotten", blocks="sessions")
         self.assertTrue(self.is_open("forgotten", self.leader))
+
+    def test_a_commit_that_waits_for_the_standby_is_not_named(self) -> None:
+        self.session("report", *SNAPSHOT)
+        self.block(*VACUUM)
+        for _ in range(2):
+            self.addCleanup(self.leader.psql("SET synchronous_commit = remote_apply", "UPDATE orders SET id = 1 WHERE id = 1").kill)
+        waits = "SELECT string_agg(wait_event, ' ' ORDER BY lower(wait_event)) FROM pg_stat_activity WHERE query LIKE 'UPDATE orders%' AND xact_start < now() - interval '11 s'"
+        wait("the queue", lambda: self.leader.sql(waits) == "SyncRep transactionid", 30)
+        watcher = self.watch(self.leader)
+        wait("a report", lambda: watcher.reports, 30)
+        self.assertIsNone(watcher.reports[0]["blocker"])

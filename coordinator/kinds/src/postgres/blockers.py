@@ -36,8 +36,10 @@ LOCK_HOLDERS = """SELECT json_agg(held.pid) FROM pg_locks wanted JOIN pg_locks h
 WHERE wanted.pid = {} AND NOT wanted.granted AND held.granted"""
 TABLE_READERS = """SELECT json_agg(pid) FROM pg_locks WHERE relation = pg_filenode_relation({}, {})
 AND database IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))"""
-# Waiting is the purpose of advisory locks, and of CREATE INDEX CONCURRENTLY.
-PRIMARY = """SELECT {session} FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event_type IS DISTINCT FROM 'Lock' AND pid IN (
+# Waiting is the purpose of advisory locks, and of CREATE INDEX CONCURRENTLY. A write check, or a commit that waits for the standby,
+# holds its locks only because commits are slow. Ending such a commit would make it visible before it is replicated.
+PRIMARY = """SELECT {session} FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event_type IS DISTINCT FROM 'Lock'
+AND wait_event IS DISTINCT FROM 'SyncRep' AND usename IS DISTINCT FROM 'muster_probe' AND pid IN (
   WITH RECURSIVE blockers(pid) AS (
     SELECT unnest(pg_blocking_pids(pid)) FROM (
       SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE backend_type = 'client backend' AND locktype NOT IN ('advisory', 'virtualxid')

@@ -159,7 +159,7 @@ fn drain(platform: &Platform) -> Result<Value> {
     let left = left?;
     ensure!(operations.iter().all(|it| it.ended.is_some()), "an operation has not ended: {operations:#?}");
     let events = platform.cli.run(&["events", "--tail", "500"])?;
-    ensure!(!events.contains("--terminate"), "a state transfer is reported as a blocking session: {events}");
+    ensure!(!events.contains("--terminate"), "a session of Muster is reported as blocking: {events}");
     for postgres in engines.iter().filter(|it| it.kind.as_str() == "postgres") {
         for service in family(platform, postgres.name.as_str())? {
             ensure!(left.iter().all(|slot| slot.service != service.name), "{left:?} stay");
