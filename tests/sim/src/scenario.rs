@@ -15,9 +15,10 @@ use crate::spec::{Platform, has_fencing};
 use crate::world::{MessageFaults, RELIABLE, World, host_id};
 use crate::{fencing, galera_partition, operators, permanent_loss, s3_late_return, shutdowns};
 
-/// The length of the fault phase, and the deadline for convergence, in milliseconds.
+/// The length of the fault phase, and the deadline for convergence, in milliseconds. An update of all services restarts up to
+/// 26 members in turn, which alone takes about 300 s.
 const FAULTS: u64 = 60_000;
-const REPAIR: u64 = 400_000;
+const REPAIR: u64 = 450_000;
 /// The time after which a host's removal is abandoned.
 const LEAVES: u64 = 250_000;
 /// How long the platform must stay converged.
