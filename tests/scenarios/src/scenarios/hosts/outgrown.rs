@@ -105,7 +105,7 @@ fn outgrow(platform: &Platform, engine: &Engine) -> Result<Value> {
     ensure!(platform.service(NAME)?.health.word != HealthWord::Healthy, "it is shown as healthy");
     wait("a notification", SOON, || {
         let messages = receiver.messages();
-        ensure!(messages.iter().any(|body| body.contains(&problem.summary)), "{messages:?}");
+        ensure!(messages.iter().any(|body| body.contains(&problem.id)), "{messages:?}");
         Ok(())
     })?;
     ensure!(is_refused(platform, engine, batches), "writes resumed without space");
