@@ -2,6 +2,8 @@
 
 use muster_model::plan::{OnChange, Rendered};
 
+use super::defaults_1;
+use super::settings::Settings;
 use crate::kind::correction::{Part, Severity};
 use crate::kind::{Correction, parts};
 
@@ -82,11 +84,26 @@ const OOM_ADJUST: &str = "PG_OOM_ADJUST_FILE";
 
 pub const PRIORITY_CORRECTION: Correction = Correction {
     code: "postgres-priorities",
-    summary: "at the memory limit the kernel kills a backend instead of Patroni or the postmaster, and base copies are rate-limited",
+    summary: "at the memory limit the kernel kills a backend instead of Patroni or the postmaster, base copies are rate-limited, and the WAL is compressed",
     severity: Severity::Normal,
     is_in: |rendered| rendered.env.contains_key(OOM_ADJUST),
-    parts: &[Part::Env(OOM_ADJUST), Part::File("/muster/muster_postgres/replication/clone.py")],
+    parts: &[
+        Part::Env(OOM_ADJUST),
+        Part::File("/muster/muster_postgres/replication/clone.py"),
+        Part::Text { path: "/muster/patroni.yml", old: "", new: WAL_COMPRESSION },
+    ],
 };
+
+/// A local parameter. Autovacuum writes whole pages to the WAL without waiting for the synchronous standby, and commits
+/// then wait until all of that has been sent.
+const WAL_COMPRESSION: &str = "\n    wal_compression: lz4";
+
+/// The line for `patroni.yml`. An operator's own image may lack LZ4.
+pub fn wal_compression(settings: &Settings) -> &'static str {
+    let is_default = !settings.parameters.contains_key("wal_compression");
+    let is_current = !defaults_1::lacks_replication_monitor(settings.defaults);
+    if is_default && is_current && settings.engine.is_ours { WAL_COMPRESSION } else { "" }
+}
 
 /// Adds the files, and starts Patroni through the launcher.
 pub fn add_to(rendered: &mut Rendered) {

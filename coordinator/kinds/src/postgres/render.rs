@@ -229,7 +229,7 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
     let etcd: Vec<String> = etcd_peers(context)
         .map(|peer| format!("    - {}:{}", parts::address(peer, &settings.network), etcd::CLIENT_PORT))
         .collect();
-    let me = context.me;
+    let (me, memory) = (context.me, memory::local_parameters(context.spec, settings));
     TEMPLATE
         .replace("@NAME@", &parts::member_name(context.service, me.slot, me.member))
         .replace("@SERVICE@", context.service.as_str())
@@ -240,7 +240,7 @@ fn config(context: &RenderContext<'_>, settings: &Settings) -> String {
         .replace("@RECLONE@", if settings.mode == Mode::Ha { "true" } else { "false" })
         .replace("@TAGS@", if context.newcomer { "\ntags:\n  nofailover: true" } else { "" })
         .replace("@ARCHIVE@", &backup::local_parameters(context.spec))
-        .replace("@TLS@", &(server_tls(settings) + &memory::local_parameters(context.spec, settings)))
+        .replace("@TLS@", &(server_tls(settings) + &memory + super::package::wal_compression(settings)))
         .replace("@HBA@", &hba(context, settings))
         // Substituted last, because it contains user-supplied text that may look like a placeholder.
         .replace("@BOOTSTRAP@", &bootstrap(context, settings))

@@ -53,6 +53,7 @@ pub fn prepare(platform: &Platform) -> Result<()> {
 }
 
 /// Moves Muster's data to a small file system. Call it before there are members.
+/// Its loop device uses direct I/O, like a disk: otherwise each sync would also flush all that others wrote to the image.
 pub fn small_disk(host: &Host) -> Result<()> {
     let size = exec(host, &["df", "-m", "--output=size", DISK])?;
     if size.split_whitespace().last().context("no size")?.parse::<u64>()? <= DISK_MIB {
@@ -65,7 +66,8 @@ pub fn small_disk(host: &Host) -> Result<()> {
     let script = format!(
         "set -e; image=/var/lib/docker/muster-disk.img; test -e $image || {{ truncate -s {DISK_MIB}M $image; \
          mkfs.ext4 -q -m 0 $image; }}; mkdir -p /run/new-disk; mount -o loop $image /run/new-disk; \
-         cp -a {DISK}/. /run/new-disk/; umount /run/new-disk; mount -o loop $image {DISK}"
+         cp -a {DISK}/. /run/new-disk/; umount /run/new-disk; mount -o loop $image {DISK}; \
+         losetup --direct-io=on $(findmnt -no SOURCE {DISK} | tail -n 1)"
     );
     exec(host, &["sh", "-c", &script])?;
     for unit in units {

@@ -1,7 +1,7 @@
 //! The tutorial's site has visitors while an app, the refresh of a clone, or its own database fills the disks.
 
 use std::fs;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::page::DOMAIN;
 use super::{SOON, Site};
+use crate::cases;
 use crate::clock::{step, wait};
 use crate::scenarios::all_engines::platform::wait_whole;
 use crate::scenarios::backups::commands;
@@ -68,33 +69,38 @@ pub fn run(mut site: Site<'_>) -> Result<Value> {
     commands::wait_for(site.platform, "logger", "last")?;
     sql(site.platform, "staging", "CREATE TABLE kept AS SELECT 7")?;
     let trial = Trial { site, receiver, saved: AtomicUsize::new(1) };
-    let gaps = [
-        trial.rounds("an app", Trial::app)?,
-        trial.rounds("a refresh", Trial::refresh)?,
-        trial.rounds("the database", Trial::database)?,
-    ];
+    let longest = AtomicU64::new(0);
+    let rounds = |round| {
+        let (trial, longest) = (&trial, &longest);
+        move || trial.rounds(round).inspect(|gaps| _ = longest.fetch_max(gaps.iter().copied().max().unwrap_or(0), Relaxed))
+    };
+    let gaps = cases::run(&[
+        ("app", rounds(Trial::app as Round<'_>)),
+        ("refresh", rounds(Trial::refresh)),
+        ("database", rounds(Trial::database)),
+    ])?;
     let page = load::get(&trial.site.pebble.client().tls()?, DOMAIN, trial.site.hosts[0])?;
     let (listed, saved) = (page.lines().count() - 1, trial.saved.into_inner());
     ensure!(listed >= saved, "{saved} notes were saved, and {listed} are listed");
-    let longest = gaps.iter().flatten().max();
-    Ok(
-        json!({ "max_gap_ms": longest, "app_ms": gaps[0], "refresh_ms": gaps[1], "database_ms": gaps[2], "notes": saved }),
-    )
+    Ok(json!({ "max_gap_ms": longest.into_inner(), "gaps_ms": gaps, "notes": saved }))
 }
 
-impl Trial<'_> {
-    fn rounds(&self, cause: &str, round: fn(&Self) -> Result<u128>) -> Result<Vec<u128>> {
+/// Fills the disks and frees them again. Returns the longest pause in milliseconds.
+type Round<'a> = fn(&Trial<'a>) -> Result<u64>;
+
+impl<'a> Trial<'a> {
+    fn rounds(&self, round: Round<'a>) -> Result<Vec<u64>> {
         let one = |number| {
-            step(&format!("{cause} fills the disks, round {number}"), || {
+            step(&format!("round {number}"), || {
                 self.site.platform.hosts()?.iter().try_for_each(|host| leave(host, DISK, ROOM_MIB))?;
                 wait_whole(self.site.platform)?;
-                round(self).inspect(|gap| println!("   the longest gap was {gap} ms"))
+                round(self)
             })
         };
         (1..=ROUNDS).map(one).collect()
     }
 
-    fn app(&self) -> Result<u128> {
+    fn app(&self) -> Result<u64> {
         let (platform, earlier) = (self.site.platform, self.receiver.messages().len());
         let loggers = platform.wait_healthy("logger", SOON)?.members;
         let gap = self.visited(true, || {
@@ -109,7 +115,7 @@ impl Trial<'_> {
     }
 
     /// The problem lasts until a refresh succeeds, so only the first round is notified.
-    fn refresh(&self) -> Result<u128> {
+    fn refresh(&self) -> Result<u64> {
         let platform = self.site.platform;
         let gap = self.visited(true, || {
             let said = commands::failure(platform, &["restore", "db", "--into", "staging"])?;
@@ -127,7 +133,7 @@ impl Trial<'_> {
         Ok(gap)
     }
 
-    fn database(&self) -> Result<u128> {
+    fn database(&self) -> Result<u64> {
         let earlier = self.receiver.messages().len();
         let gap = self.visited(false, || {
             ensure!(self.in_app(INSERTS).is_err(), "the inserts have ended");
@@ -153,7 +159,7 @@ impl Trial<'_> {
     }
 
     /// One visitor reads and another saves notes during `act`. Returns the longest pause of either, in milliseconds.
-    fn visited(&self, must_write: bool, act: impl FnOnce() -> Result<()> + Send) -> Result<u128> {
+    fn visited(&self, must_write: bool, act: impl FnOnce() -> Result<()> + Send) -> Result<u64> {
         let (tls, done) = (self.site.pebble.client().tls()?, AtomicBool::new(false));
         let gateways = self.site.hosts;
         let visit = |method: &str| {
@@ -175,11 +181,9 @@ impl Trial<'_> {
         self.saved.fetch_add(writes.len() - 1, Relaxed);
         reads.push(Instant::now());
         writes.extend(must_write.then(Instant::now));
-        Ok(reads
-            .windows(2)
-            .chain(writes.windows(2))
-            .map(|it| (it[1] - it[0]).as_millis())
-            .max()
-            .unwrap_or_default())
+        let longest = |times: &[Instant]| times.windows(2).map(|it| it[1] - it[0]).max().unwrap_or_default();
+        let (reads, writes) = (longest(&reads), longest(&writes));
+        println!("   reads paused for {reads:.1?}, writes for {writes:.1?}");
+        Ok(reads.max(writes).as_millis().try_into()?)
     }
 }
