@@ -95,6 +95,7 @@ pub fn member(number: u64) -> MemberPlan {
         disk_limit: None,
         disk_class: None,
         raised_memory: None,
+        accepts_restore: None,
         hash: Default::default(),
         links: Default::default(),
     }

@@ -53,7 +53,7 @@ pub use logs::LogsArgs;
 pub use monitoring::{ApiCommand, NotifyCommand, UiArgs};
 pub use net::NetCommand;
 pub use operator::{OperatorCommand, OperatorRole};
-pub use platform::{AddArgs, CreateArgs, PlatformCommand, SetupArgs, SshArgs, UpgradeArgs};
+pub use platform::{AddArgs, CreateArgs, PlatformCommand, ReplaceHostArgs, SetupArgs, SshArgs, UpgradeArgs};
 pub use recover::RecoverArgs;
 pub use restore::{DataCommand, RestoreArgs};
 pub use secret::{SecretCommand, SetSecretArgs};

@@ -1,5 +1,6 @@
 //! The agent's side of the control plane: joining, certificate renewal, and the session with the leader.
 
+mod changed_host;
 pub mod enroll;
 pub mod exec;
 mod inbox;

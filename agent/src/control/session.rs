@@ -24,6 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Streaming};
 
+use crate::control::changed_host;
 use crate::control::exec::ExecSessions;
 use crate::control::inbox::Inbox;
 use crate::control::logs::Readers;
@@ -208,6 +209,7 @@ async fn session(shared: &Arc<Shared>, link: &Arc<Link>, inbox: &Inbox, local: &
                 if ack.sequence > 0 {
                     answered = Instant::now();
                     shared.acknowledged();
+                    changed_host::compare(shared, &ack);
                 }
                 if began.elapsed() >= UNDISPUTED {
                     shared.set_duplicate(false);
@@ -389,8 +391,10 @@ impl Outbound {
         let loss_percent =
             state.packet_loss.iter().map(|(host, percent)| (host.to_string(), *percent)).collect();
         let (disk, awaited) = (state.disk.fault(), state.awaited.iter().map(ToString::to_string).collect());
+        let counts = state.host.disk.counts(&self.shared.host);
         drop(state);
         from_agent::Message::Beat(Beat {
+            disk_stamps: counts.into_iter().map(|(host, count)| (host.to_string(), count)).collect(),
             sequence,
             incarnation: generation.incarnation,
             plan_counter: generation.counter,

@@ -24,8 +24,11 @@ pub struct Activity {
 }
 
 impl Activity {
-    /// Absent while one of them is being started or stopped, or Docker does not respond.
+    /// Absent while one of them is being started or stopped, Docker does not respond, or the copy may be newer than the volumes.
     pub fn of(state: &State, owner: MemberId) -> Option<Self> {
+        if state.host.disk.is_pending() || state.host.ledger.has_older_data(owner) {
+            return None;
+        }
         let writes = |member: &MemberPlan| {
             member.member == owner
                 || member.rendered.options.shared_volumes.iter().any(|it| it.owner == owner && !it.read_only)

@@ -199,6 +199,7 @@ struct Round<'a> {
     ran_before: bool,
     first_start_done: bool,
     is_stopped_for_disk: bool,
+    ledger: &'a PersistentState,
     gates: &'a Gates,
     now: Timestamp,
 }
@@ -235,6 +236,7 @@ impl<'a> Round<'a> {
             ran_before: facts.ledger.started.contains(&member.member),
             first_start_done: member.has_data || facts.ledger.first_done.contains(&member.member),
             is_stopped_for_disk: facts.ledger.disk_stops.contains_key(&member.member),
+            ledger: facts.ledger,
             gates: facts.gates,
             now,
         }
@@ -402,8 +404,28 @@ impl<'a> Round<'a> {
         }
     }
 
+    /// Why the volumes that it mounts must not be used after a boot.
+    fn unverified(&self) -> Option<Refusal> {
+        let (own, shared) = (&self.plan.rendered.volumes, &self.plan.rendered.options.shared_volumes);
+        let found = "the host has returned with an earlier state of its disk".to_owned();
+        if self.ledger.has_older_data(self.plan.member) {
+            return Some(Refusal::VolumeLost { found });
+        }
+        if let Some(older) = shared.iter().find(|it| self.ledger.has_older_data(it.owner)) {
+            return Some(Refusal::SharedVolumeMissing { volume: older.volume.clone(), detail: found });
+        }
+        (self.ledger.awaits_verification && !(own.is_empty() && shared.is_empty())).then(|| {
+            Refusal::NetworkNotReady {
+                problem: "no coordinator has confirmed that the disk is current".to_owned(),
+            }
+        })
+    }
+
     /// The first unmet precondition for starting the container or, with `creates`, for creating it.
     fn missing(&self, creates: bool) -> Option<Refusal> {
+        if let Some(why) = self.unverified() {
+            return Some(why);
+        }
         if let Some(detail) = self.image_missing(creates) {
             return Some(Refusal::ImageMissing { image: self.plan.rendered.image.clone(), detail });
         }

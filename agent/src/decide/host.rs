@@ -12,6 +12,7 @@ use crate::container::hints;
 use crate::container::runtime::LogEntry;
 use crate::container::status::ContainerStatus;
 use crate::decide::diff::{self, Facts, Gates, Step, StepKind};
+use crate::decide::disk_stamp::Verification;
 use crate::decide::restart::{Memory, Phase};
 use crate::state::persistent::PersistentState;
 use crate::state::runs::RunRecord;
@@ -30,6 +31,8 @@ pub struct Host {
     pub memory: BTreeMap<MemberId, Memory>,
     /// Members with a step or an exclusive task in progress.
     pub busy: BTreeSet<MemberId>,
+    /// Whether the disk is as new as it was before the boot.
+    pub disk: Verification,
 }
 
 /// Whether the member has reported its system id, or has none. A database gets that id when its data is initialized, so an
@@ -60,8 +63,9 @@ pub enum Outcome {
 impl Host {
     /// Processes a complete container listing. Returns true if the state must be saved.
     pub fn observe(&mut self, now: Timestamp, seen: &[ContainerStatus]) -> bool {
-        let Some(plan) = self.ledger.plan.take() else { return false };
-        let mut changed = self.resume_members(&plan, now);
+        let mut changed = self.disk.advance(&mut self.ledger, seen, now);
+        let Some(plan) = self.ledger.plan.take() else { return changed };
+        changed |= self.resume_members(&plan, now);
         for member in plan.members.iter().filter(|member| !self.busy.contains(&member.member)) {
             let container = seen.iter().find(|c| c.member == member.member);
             let running = container.is_some_and(ContainerStatus::running);

@@ -1,4 +1,4 @@
-//! Both sides of the leases that fence an app before its standby takes over (ADR 50). Pure.
+//! Both sides of the leases that fence a member before another takes over (ADR 50). Pure.
 
 use std::collections::BTreeMap;
 

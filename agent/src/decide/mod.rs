@@ -2,6 +2,7 @@
 
 pub mod diff;
 pub mod disk_health;
+pub mod disk_stamp;
 pub(crate) mod down_hosts;
 pub(crate) mod egress;
 pub mod failures;

@@ -70,10 +70,9 @@ async fn enforce(shared: &Shared, mut holder: Holder) {
                 if std::mem::replace(&mut shared.state().leases, leases.clone()) != leases {
                     shared.wake.notify_one();
                 }
-                (!sees_bridges)
-                    .then(|| "automatic failover of volumes needs the kernel module br_netfilter".to_owned())
+                (!sees_bridges).then(|| "automatic failover needs the kernel module br_netfilter".to_owned())
             }
-            Err(error) => Some(format!("cannot load the leases of apps with automatic failover: {error}")),
+            Err(error) => Some(format!("cannot load the leases of members with automatic failover: {error}")),
         };
         let enforced = if problem.is_none() { holder.enforced(shared.clock.now()) } else { BTreeMap::new() };
         shared.report_copies(|reports| reports.enforced = enforced);
@@ -119,7 +118,7 @@ fn script(leases: &Leases, holder: &Holder) -> String {
     }
     let mut lines = vec![format!("add table {TABLE}"), format!("flush table {TABLE}")];
     lines.extend(
-        ["input", "prerouting", "postrouting"]
+        ["input", "prerouting", "forward", "postrouting"]
             .map(|hook| format!("add chain {TABLE} {hook} {{ type filter hook {hook} priority -20; }}")),
     );
     for (member, lease) in leases {
@@ -135,7 +134,8 @@ fn script(leases: &Leases, holder: &Holder) -> String {
                 set(&lease.grantors)
             ));
         }
-        for (hook, side) in [("prerouting", "saddr"), ("postrouting", "daddr")] {
+        let hooks = if lease.spares_host { ["forward"; 2] } else { ["prerouting", "postrouting"] };
+        for (hook, side) in hooks.into_iter().zip(["saddr", "daddr"]) {
             lines.push(format!(
                 "add rule {TABLE} {hook} ip {side} {} meta nfproto != @{name} drop",
                 set(&lease.addresses)

@@ -30,7 +30,16 @@ pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible
 async fn check(shared: &Shared, devices: &[PathBuf]) {
     let (root, mut before, mut is_prompt) =
         (shared.state_dir().to_owned(), devices::completed(devices), true);
-    let mut write = pin!(simulated::blocking(move || write_check::write(&root)));
+    let mut write = pin!(async {
+        let (stamp, skips) = {
+            let disk = &shared.state().host.disk;
+            (disk.next(), disk.skips())
+        };
+        if skips && let Err(error) = shared.persist().await {
+            return Ok(Err(std::io::Error::other(error)));
+        }
+        simulated::blocking(move || write_check::write(&root, &stamp).map(|()| stamp)).await
+    });
     loop {
         match timeout(STEP, &mut write).await {
             Err(_) => {
@@ -44,7 +53,12 @@ async fn check(shared: &Shared, devices: &[PathBuf]) {
                 continue;
             }
             Ok(Ok(Err(error))) => record(shared, |health| health.failed(error.to_string())),
-            Ok(_) => record(shared, DiskHealth::completed),
+            Ok(written) => {
+                if let Ok(Ok(stamp)) = written {
+                    shared.state().host.disk.written(stamp);
+                }
+                record(shared, DiskHealth::completed);
+            }
         }
         // After a slow write, the next one shows at once whether the stall is over.
         if is_prompt {

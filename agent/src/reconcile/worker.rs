@@ -538,6 +538,8 @@ fn report_refusals(shared: &Shared, steps: &[Step]) {
     for step in steps {
         let StepKind::Wait { why } = &step.kind else { continue };
         let (code, text) = match why {
+            // The coordinators repair that, and report it.
+            Refusal::VolumeLost { .. } if shared.state().host.ledger.has_older_data(step.member) => continue,
             // The member's status has the progress or the cause.
             Refusal::ImageMissing { detail, .. } if !detail.is_empty() => continue,
             // An archive has no digests, so only a registry can provide an image with such a name.

@@ -40,6 +40,7 @@ use crate::container::secrets::SecretMap;
 use crate::container::status::ContainerStatus;
 use crate::decide::diff::{Facts, Gates, Step};
 use crate::decide::disk_health::DiskHealth;
+use crate::decide::disk_stamp::Verification;
 use crate::decide::down_hosts::{DownHost, Tracker};
 use crate::decide::egress;
 use crate::decide::host::Host;
@@ -57,6 +58,7 @@ use crate::state::secrets::{SecretStore, SecretsError};
 use crate::state::store::Store;
 use crate::storage::files::Files;
 use crate::storage::volumes::Volumes;
+use crate::storage::write_check;
 
 /// Maximum number of conditions in a report.
 const CONDITIONS_MAX: usize = 100;
@@ -95,6 +97,12 @@ impl SteadyClock {
     #[must_use]
     pub fn now(&self) -> Timestamp {
         Timestamp(self.offset_ms).after(self.clock.monotonic().into())
+    }
+
+    /// The system clock as it is set now.
+    #[must_use]
+    pub fn system(&self) -> Timestamp {
+        Timestamp(self.clock.now_ms())
     }
 }
 
@@ -264,7 +272,8 @@ impl Shared {
         let store = Store::new(state);
         let secret_store = SecretStore::open(state)?;
         let clock = SteadyClock::new(clock);
-        let mut host = Host { ledger: store.load()?, ..Host::default() };
+        let disk = Verification::new(write_check::read(state), clock.now());
+        let mut host = Host { ledger: store.load()?, disk, ..Host::default() };
         host.ledger.resume(clock.now());
         resume_faults(&mut host, clock.now());
         // On a full disk the agent still supervises running members, but starts nothing that it cannot record.
@@ -609,7 +618,11 @@ impl Shared {
             generation: ours.map(|plan| plan.generation).unwrap_or_default(),
             // A responsive Docker with an empty list would mean that all members are gone.
             engine: EngineStatus { answering: is_listed, ..state.engine.clone() },
-            facts: state.facts.clone(),
+            facts: HostFacts {
+                restored: state.host.ledger.restored.clone(),
+                unverified: state.host.disk.is_pending(),
+                ..state.facts.clone()
+            },
             members: members.unwrap_or_default(),
             answers: state.host.ledger.answers(),
             conditions,

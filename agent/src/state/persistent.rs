@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use muster_model::ids::{Generation, HostId, MemberId, TaskId};
 use muster_model::network::{HostNetwork, MeshPeer};
-use muster_model::observed::{TaskAnswer, TaskOutcome};
+use muster_model::observed::{RestoredDisk, TaskAnswer, TaskOutcome};
 use muster_model::plan::{HostPlan, MemberPlan, hash_of};
 use muster_model::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -58,6 +58,15 @@ pub struct PersistentState {
     /// The engines that must not grow.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub outgrowing: BTreeMap<MemberId, Outgrowing>,
+    /// The latest time that the disk was older than it had been.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<RestoredDisk>,
+    /// No member starts on a volume until that has been checked.
+    #[serde(skip)]
+    pub awaits_verification: bool,
+    /// The registered address, when it was last found on an interface of this host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_address: Option<std::net::IpAddr>,
 }
 
 /// The record of a task. It is saved before the task runs.
@@ -202,6 +211,12 @@ impl PersistentState {
             TaskRecord::Answered(_) | TaskRecord::Started => None,
         };
         self.tasks.iter().filter_map(answered).collect()
+    }
+
+    /// Whether a member's volumes are older than they were, and must be neither used nor copied.
+    #[must_use]
+    pub fn has_older_data(&self, member: MemberId) -> bool {
+        self.restored.as_ref().is_some_and(|restored| restored.held.contains(&member))
     }
 
     /// Forgets a member whose directories have been quarantined.

@@ -1,4 +1,4 @@
-//! A test write to the agent's disk.
+//! A test write to the agent's disk, which stores its stamp.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -7,21 +7,34 @@ use std::path::Path;
 
 use rustix::fs::fstatvfs;
 
+use crate::decide::disk_stamp::DiskStamp;
+
+const FILE: &str = "write-check";
+/// One sector, which a power loss cannot tear.
+const LEN: usize = 512;
+
 /// With less space for users other than root, a database cannot create its next file.
 const FREE_BYTES_MIN: u64 = 1 << 20;
+
+/// The stamp of the last test write. It is empty if there was none, or an earlier version made it.
+#[must_use]
+pub fn read(root: &Path) -> DiskStamp {
+    std::fs::read(root.join(FILE))
+        .ok()
+        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+        .unwrap_or_default()
+}
 
 /// Overwrites one block and flushes it. That allocates nothing, so it does not wait for the data of other files.
 ///
 /// # Errors
 /// The write fails, or a member's write would fail for lack of space or inodes.
-pub fn write(root: &Path) -> io::Result<()> {
-    let file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .mode(0o600)
-        .open(root.join("write-check"))?;
-    file.write_all_at(&[1; 512], 0)?;
+pub fn write(root: &Path, stamp: &DiskStamp) -> io::Result<()> {
+    let mut block = serde_json::to_vec(stamp)?;
+    block.resize(LEN, b' ');
+    let file =
+        OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(root.join(FILE))?;
+    file.write_all_at(&block, 0)?;
     file.sync_data()?;
     let space = fstatvfs(&file)?;
     let is_full = space.f_bavail.saturating_mul(space.f_frsize) < FREE_BYTES_MIN

@@ -267,6 +267,8 @@ impl World {
                 create_error: String::new(),
                 shut_out: None,
                 fenced: false,
+                leased: false,
+                was_primary: false,
                 awaited_until: None,
                 started: true,
                 revision: Revision(1),

@@ -4,13 +4,18 @@ use clap::{Args, Subcommand};
 use muster_model::ids::Name;
 use muster_model::spec::Span;
 
-use super::{AddArgs, WaitArgs};
+use super::{AddArgs, ReplaceHostArgs, WaitArgs};
 
 /// `host ...`
 #[derive(Debug, Subcommand)]
 pub enum HostCommand {
     /// Install Muster on more servers over SSH, and join them to the platform
     Add(AddArgs),
+    /// Let a reinstalled or new server take the place of a lost host, including its coordinator
+    ///
+    /// The server gets the lost host's name, zone and labels. Its members are replaced at once, and the lost host is
+    /// removed. Exit code 3 if that host may still be running, or if a member has no other copy of its data.
+    Replace(ReplaceHostArgs),
     /// List hosts
     Ls,
     /// Show one host

@@ -65,7 +65,19 @@ pub struct AddArgs {
     pub setup: SetupArgs,
 }
 
-/// Options of both `platform create` and `host add`.
+/// Arguments of `host replace`.
+#[derive(Debug, Clone, Args)]
+pub struct ReplaceHostArgs {
+    /// The lost host's name or id
+    pub lost: muster_model::ids::Name,
+    /// [USER@]HOST[:PORT] as for ssh, optionally followed by ,address=IP ,name=NAME ,zone=ZONE
+    #[arg(value_name = "HOST")]
+    pub host: HostArgument,
+    #[command(flatten)]
+    pub setup: SetupArgs,
+}
+
+/// Options of `platform create`, `host add` and `host replace`.
 #[derive(Debug, Clone, Args)]
 pub struct SetupArgs {
     /// Check the hosts and show what would be done; change nothing

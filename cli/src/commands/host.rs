@@ -16,7 +16,7 @@ use crate::args::HostCommand;
 use crate::ask::Risk;
 use crate::client::{CALL_RETRY, Client, decode};
 use crate::commands::host_state::{find, named, set};
-use crate::commands::{explain, host_add, maintenance, operator};
+use crate::commands::{explain, host_add, host_replace, maintenance, operator};
 use crate::exit::{Exit, Failure};
 use crate::images::lookup::is_unknown_call;
 use crate::output::clean;
@@ -39,6 +39,7 @@ struct HostDetails<'a> {
 pub async fn run(app: &App, command: HostCommand) -> Result<Exit> {
     match command {
         HostCommand::Add(args) => host_add::run(app, &args).await,
+        HostCommand::Replace(args) => host_replace::run(app, &args).await,
         HostCommand::Ls => list(app).await,
         HostCommand::Show { host } => show(app, &host).await,
         HostCommand::Cordon { host } => schedule(app, &host, Scheduling::Cordoned).await,
@@ -128,8 +129,7 @@ async fn drain(app: &App, name: &Name, timeout: Span, detach: bool) -> Result<Ex
         let message = format!("cannot drain {name}: the host is down");
         let hint = format!(
             "its members are replaced automatically after a delay if other hosts have capacity (`muster explain \
-             {name}`); if it is permanently lost, run `muster service replace SLOT` for each remaining member \
-             (`muster host show {name}`), then `muster host remove {name}`"
+             {name}`); if it is permanently lost, run `muster host replace {name} HOST`"
         );
         return Err(Failure::new(Exit::Refused, message).hint(hint).into());
     }
@@ -197,7 +197,7 @@ async fn remove(app: &App, name: &Name) -> Result<Exit> {
         app.console.note(warning);
     }
     app.confirm(Risk::Destructive(name.as_str()), &question)?;
-    let request = RemoveHostRequest { caller: client.caller(), host: name.to_string() };
+    let request = RemoveHostRequest { caller: client.caller(), host: name.to_string(), give_up: false };
     let changed = client
         .call(crate::client::WATCH_RETRY, async |mut control| control.remove_host(request.clone()).await)
         .await?;

@@ -5,7 +5,7 @@ use muster_model::spec::Detection;
 use muster_model::view::PlatformView;
 
 use crate::app::App;
-use crate::args::AddArgs;
+use crate::args::{AddArgs, SetupArgs};
 use crate::client::{CALL_RETRY, Client};
 use crate::exit::Exit;
 use crate::provision::board::Board;
@@ -17,58 +17,106 @@ use crate::provision::server::{self, Server};
 use crate::provision::{self, ports, summary, tuning};
 use crate::setup::record::Record;
 use crate::setup::settings::Settings;
+use crate::ssh::destination::HostArgument;
 
 pub async fn run(app: &App, args: &AddArgs) -> Result<Exit> {
     provision::resumable(Box::pin(add(app, args))).await
 }
 
 async fn add(app: &App, args: &AddArgs) -> Result<Exit> {
-    let (console, path) = (&app.console, app.context_path()?);
-    let payload = Payload::read()?;
-    let mut record = Record::load(&path)?;
-    record.use_ssh_config(args.setup.ssh.ssh_config.as_deref())?;
-    let client = Client::open(&path, console)?;
+    let client = app.client()?;
     let view = client.status(CALL_RETRY).await?;
-    let inspected = server::inspect(&args.hosts, record.ssh_config.as_deref(), console).await?;
-    let mut servers = server::identify(&args.hosts, inspected, &view.hosts).await?;
-    for server in &mut servers {
+    let mut addition = Addition::inspect(app, &args.hosts, &args.setup, &view).await?;
+    for server in &mut addition.servers {
         server.is_coordinator |= args.coordinator;
     }
-    let is_new = |server: &&Server| view.hosts.iter().all(|host| host.name != server.name);
-    let hosts = view.hosts.len() + servers.iter().filter(is_new).count();
-    let (id, needs_mesh) = (client.platform_id().await?, hosts > 1);
-    let target = Target { name: &view.platform, id: Some(&id), hosts: &view.hosts, needs_mesh };
-    let mut problems = checks::check(&servers, &payload, &target);
-    problems.extend(servers.iter().filter_map(|server| collision(server, record.settings.as_ref()?)));
-    let measured = measure(&servers, &view, &mut problems).await?;
-    require_none(problems, &args.setup.skip_check, UNCHANGED)?;
-    console.note(summary::plan(&servers, console.err_paint));
+    addition.check(&client, &view).await?;
     if args.setup.check {
-        return summary::report(console, &servers, None, &[], "All checks passed. Nothing was changed.");
+        return addition.report_unchanged();
+    }
+    let warnings = addition.join(&client, async || Ok(())).await?;
+    let now = client.status(CALL_RETRY).await?;
+    let voters = now.coordinators.iter().filter(|one| one.voter).count();
+    let added = summary::added(&view.platform, &addition.servers, now.hosts.len(), voters);
+    summary::report(&app.console, &addition.servers, None, &warnings, &added)
+}
+
+/// Servers that are to join a running platform.
+pub struct Addition<'a> {
+    pub servers: Vec<Server>,
+    app: &'a App,
+    args: &'a SetupArgs,
+    payload: Payload,
+    record: Record,
+    needs_mesh: bool,
+    measured: Detection,
+}
+
+impl<'a> Addition<'a> {
+    /// Connects to the servers, and changes nothing.
+    pub async fn inspect(
+        app: &'a App,
+        hosts: &[HostArgument],
+        args: &'a SetupArgs,
+        view: &PlatformView,
+    ) -> Result<Self> {
+        let payload = Payload::read()?;
+        let mut record = Record::load(&app.context_path()?)?;
+        record.use_ssh_config(args.ssh.ssh_config.as_deref())?;
+        let inspected = server::inspect(hosts, record.ssh_config.as_deref(), &app.console).await?;
+        let servers = server::identify(hosts, inspected, &view.hosts).await?;
+        Ok(Self { servers, app, args, payload, record, needs_mesh: true, measured: Detection::default() })
     }
 
-    let tunnel = !record.tunnels.is_empty();
-    server::remember(&mut record, &servers, tunnel);
-    if let Err(error) = record.store(&path) {
-        console.note(format!("warning: the SSH destinations are not remembered: {error}"));
+    /// Checks that they can join the hosts of `view`, and prints the plan.
+    pub async fn check(&mut self, client: &Client, view: &PlatformView) -> Result<()> {
+        let (servers, console) = (&self.servers, &self.app.console);
+        let is_new = |server: &&Server| view.hosts.iter().all(|host| host.name != server.name);
+        self.needs_mesh = view.hosts.len() + servers.iter().filter(is_new).count() > 1;
+        let id = client.platform_id().await?;
+        let target =
+            Target { name: &view.platform, id: Some(&id), hosts: &view.hosts, needs_mesh: self.needs_mesh };
+        let mut problems = checks::check(servers, &self.payload, &target);
+        problems
+            .extend(servers.iter().filter_map(|server| collision(server, self.record.settings.as_ref()?)));
+        self.measured = measure(servers, view, &mut problems).await?;
+        require_none(problems, &self.args.skip_check, UNCHANGED)?;
+        console.note(summary::plan(servers, console.err_paint));
+        Ok(())
     }
-    let board = Board::new(console);
-    let (settings, skipped) = (record.settings.as_ref(), &args.setup.skip_check);
-    let setup = Setup { servers: &servers, settings, needs_mesh, skipped, board: &board };
-    let warnings = setup.prepare(&payload).await?;
-    let timings = args.setup.timings.or_else(|| Some(settings?.timings)).unwrap_or(measured);
-    setup.join_coordinators(&client, timings, None).await?;
-    setup.join_agents(&client).await?;
-    drop(board);
 
-    let voters = client.status(CALL_RETRY).await?.coordinators.iter().filter(|one| one.voter).count();
-    summary::report(
-        console,
-        &servers,
-        None,
-        &warnings,
-        &summary::added(&view.platform, &servers, hosts, voters),
-    )
+    /// The result of `--check`.
+    pub fn report_unchanged(&self) -> Result<Exit> {
+        summary::report(
+            &self.app.console,
+            &self.servers,
+            None,
+            &[],
+            "All checks passed. Nothing was changed.",
+        )
+    }
+
+    /// Installs Muster, runs `before_joining`, and joins them. Returns the warnings about them.
+    pub async fn join(
+        &mut self,
+        client: &Client,
+        before_joining: impl AsyncFnOnce() -> Result<()>,
+    ) -> Result<Vec<Problem>> {
+        let (console, tunnel) = (&self.app.console, !self.record.tunnels.is_empty());
+        server::remember(&mut self.record, &self.servers, tunnel);
+        if let Err(error) = self.record.store(&self.app.context_path()?) {
+            console.note(format!("warning: the SSH destinations are not remembered: {error}"));
+        }
+        let (board, settings) = (Board::new(console), self.record.settings.as_ref());
+        let (servers, needs_mesh, skipped) = (&self.servers, self.needs_mesh, &self.args.skip_check);
+        let setup = Setup { servers, settings, needs_mesh, skipped, board: &board };
+        let warnings = setup.prepare(&self.payload).await?;
+        before_joining().await?;
+        let timings = self.args.timings.or_else(|| Some(settings?.timings)).unwrap_or(self.measured);
+        setup.join_coordinators(client, timings, None).await?;
+        setup.join_agents(client).await?;
+        Ok(warnings)
+    }
 }
 
 fn collision(server: &Server, settings: &Settings) -> Option<Problem> {

@@ -22,6 +22,7 @@ mod explain;
 mod exposure;
 mod host;
 mod host_add;
+mod host_replace;
 mod host_state;
 mod image;
 mod image_build;

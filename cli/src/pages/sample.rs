@@ -74,6 +74,7 @@ fn host(number: u64, liveness: Liveness) -> HostView {
         id: HostId::new(format!("{number:016x}")).unwrap(),
         name: name(&format!("h{number}")),
         address: format!("10.0.0.{number}"),
+        former_name: None,
         zone: "z1".to_owned(),
         labels: BTreeMap::new(),
         liveness,

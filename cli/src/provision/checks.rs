@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use muster_model::ids::Name;
-use muster_model::view::HostView;
+use muster_model::view::{HostView, Liveness};
 
 use super::facts::Facts;
 use super::install::missing_packages;
@@ -182,7 +182,10 @@ fn duplicate(server: &Server, earlier: &[Server], target: &Target<'_>) -> Option
             (_, true) => ("address", address, "address=IP"),
             _ => continue,
         };
-        let fix = format!("give it its own {what}: {}", server.with_setting(setting));
+        let mut fix = format!("give it its own {what}: {}", server.with_setting(setting));
+        if target.hosts.iter().any(|view| view.name == *name && view.liveness == Liveness::Down) {
+            fix += &format!("\nif it takes the place of that host, run `muster host replace {name} HOST`");
+        }
         return problem(format!("its {what} {value} is also that of {other}"), fix);
     }
     None

@@ -57,13 +57,16 @@ pub async fn connect(
     let has_node =
         |id| machines.iter().any(|one| one.facts.coordinator.as_ref().is_some_and(|own| own.node == id));
     let hosts = hosts.iter().filter(|host| !has_agent(&host.id));
-    let hosts = hosts.map(|host| format!("host {} ({})", host.name, clean(&host.address)));
     let coordinators = coordinators.iter().filter(|one| !has_node(one.id));
+    let endpoints = coordinators.clone().filter_map(|one| Some(clean(one.endpoint.rsplit_once(':')?.0)));
+    let addresses = BTreeSet::from_iter(hosts.clone().map(|host| clean(&host.address)).chain(endpoints));
+    let hosts = hosts.map(|host| format!("host {} ({})", host.name, clean(&host.address)));
     let unknown: Vec<String> =
         hosts.chain(coordinators.map(|one| format!("coordinator {}", clean(&one.endpoint)))).collect();
     if !unknown.is_empty() {
         let message = format!("no SSH destination is known for {}", unknown.join(", "));
-        let hint = "pass the destinations once, with `--ssh USER@HOST`";
+        let options = String::from_iter(addresses.iter().map(|address| format!(" --ssh root@{address}")));
+        let hint = format!("pass the destinations once, with the user that you log in as:{options}");
         return Err(Failure::new(Exit::Refused, message).hint(hint).into());
     }
     record.hosts.extend(machines.iter().map(|one| (one.name.clone(), one.remote.destination().cloned())));

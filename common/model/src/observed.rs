@@ -4,11 +4,13 @@ mod disk;
 mod encryption;
 mod failure;
 mod impairment;
+mod restored_disk;
 
 pub use disk::*;
 pub use encryption::Encryption;
 pub use failure::*;
 pub use impairment::Impairment;
+pub use restored_disk::RestoredDisk;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -129,6 +131,12 @@ pub struct HostFacts {
     /// The host's pending package updates; absent without apt. Only in state format 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub packages: Option<crate::packages::HostPackages>,
+    /// Set once the host has returned with an earlier state of its disk. Only in state format 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<RestoredDisk>,
+    /// Whether the agent has yet to check for that, after a boot. Only in state format 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unverified: bool,
 }
 
 impl HostFacts {

@@ -152,6 +152,9 @@ pub struct MemberPlan {
     /// A memory limit above the rendering's, which the running container gets at once. It is never lowered again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raised_memory: Option<u64>,
+    /// It may start on the older data of the restore with this [`crate::observed::RestoredDisk::mark`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accepts_restore: Option<u64>,
     /// The cache of [`Self::container_hash`].
     #[serde(skip)]
     pub hash: Once,

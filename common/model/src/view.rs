@@ -281,6 +281,9 @@ pub struct HostView {
     /// What uses the host's disk space; absent until its agent has measured that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<HostDiskView>,
+    /// The name that the host had before `muster host replace` gave it up; absent for other hosts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_name: Option<Name>,
 }
 
 /// The status of one service.

@@ -110,6 +110,8 @@ impl Config {
             // Applied state is not durable, so a restarted leader must win an election first. `Core::is_ready_leader`
             // also relies on this: in a restored term, it would mistake an old entry for proof of having caught up.
             enable_leader_restore: Some(false),
+            // A follower whose host was restored from a snapshot would otherwise get no entries until the next election.
+            allow_log_reversion: Some(true),
             ..openraft::Config::default()
         };
         config.validate().map_err(|error| StartError::Config(error.to_string()))

@@ -161,8 +161,7 @@ impl RaftStateMachine<Types> for Machine {
             match entry.payload {
                 EntryBody::Blank => {}
                 EntryBody::Normal(proposal) => {
-                    // Leaders' clocks differ. Taking the maximum keeps time monotonic and identical on every node.
-                    self.at_ms = self.at_ms.max(proposal.at_ms);
+                    self.at_ms = proposal.at_ms;
                     let at_ms = self.at_ms;
                     let index = entry.log_id.index;
                     reply = match self.state().apply(index, at_ms, &proposal.payload.0) {

@@ -113,7 +113,7 @@ impl Stopped {
             }
             next = Some(index + 1);
             if let EntryBody::Normal(proposal) = &entry.payload {
-                at_ms = at_ms.max(proposal.at_ms);
+                at_ms = proposal.at_ms;
                 state.apply(index, at_ms, &proposal.payload.0).map_err(StartError::Raft)?;
             }
         }

@@ -9,8 +9,8 @@ pub type Check = fn(&[u8]) -> bool;
 /// The replicated state. Every node applies the same entries in the same order.
 pub trait StateMachine: Send + 'static {
     /// Applies one committed payload and returns the reply for its proposer. Must be deterministic; an invalid command
-    /// yields a reply, not an error. `at_ms` is the proposing leader's clock in milliseconds since the epoch, adjusted
-    /// so that it never decreases.
+    /// yields a reply, not an error. `at_ms` is the proposing leader's clock in milliseconds since the epoch. Leaders'
+    /// clocks differ, so it can decrease.
     ///
     /// # Errors
     /// The payload needs a newer binary. To avoid skipping an entry, the node stops applying, but continues to store

@@ -352,6 +352,8 @@ pub fn member(slot: u32, role: &str, ready: bool) -> MemberFacts {
         create_error: String::new(),
         shut_out: None,
         fenced: false,
+        leased: false,
+        was_primary: false,
         awaited_until: None,
     }
 }

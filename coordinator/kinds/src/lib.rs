@@ -30,6 +30,7 @@ pub use app::{
 pub use job::EXIT as JOB_EXIT;
 pub use job::rehearsal::Rehearsal;
 pub use kind::prerequisites::{schedule_problem, timezone_problem};
+pub use redis::lacks_automatic_failover;
 pub use writer::IMAGE as WRITER_IMAGE;
 
 use muster_model::ids::Name;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use muster_core::observe::liveness::Outages;
 use muster_core::state::State;
+use muster_model::ids::LogIndex;
 use muster_model::time::{Millis, Timestamp};
 use muster_runtime::clock::SharedClock;
 use tokio::sync::watch;
@@ -18,8 +19,8 @@ use crate::cluster::replica::Replica;
 pub struct LogTime {
     clock: SharedClock,
     replica: Replica,
-    /// The last log timestamp that was ahead of this clock, and the monotonic time at which it was seen.
-    ahead: Arc<Mutex<(u64, Duration)>>,
+    /// The last log timestamp that was ahead of this clock, the monotonic time at which it was seen, and the last correction.
+    ahead: Arc<Mutex<(u64, Duration, Option<LogIndex>)>>,
     outages: Arc<Mutex<Outages>>,
 }
 
@@ -37,13 +38,16 @@ impl LogTime {
 
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        let seen = self.replica.at().0;
-        let (wall, monotonic) = (self.clock.now_ms(), self.clock.monotonic());
         let mut ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
+        let (Timestamp(seen), corrected) = self.replica.at();
+        let (wall, monotonic) = (self.clock.now_ms(), self.clock.monotonic());
+        if ahead.2 != corrected {
+            *ahead = (0, monotonic, corrected);
+        }
         let passed = Millis::from(monotonic.saturating_sub(ahead.1));
         let now = wall.max(ahead.0.saturating_add(passed.0));
         if seen > now {
-            *ahead = (seen, monotonic);
+            *ahead = (seen, monotonic, corrected);
         }
         Timestamp(now.max(seen))
     }
@@ -92,6 +96,19 @@ mod tests {
         follow.join_all().await;
         clock.advance(Duration::from_secs(1_200));
         assert_eq!(time.now(), Timestamp(3_600_000 + 1_200_000));
+    }
+
+    #[test]
+    fn a_correction_returns_to_the_wall_clock() {
+        let (clock, mut replica) = (Arc::new(ManualClock::new(1_000)), Replica::default());
+        let time = LogTime::new(Arc::clone(&clock) as SharedClock, replica.clone());
+        let init = CommandKind::Init { id: "f00d".to_owned(), name: Name::new("demo").unwrap() };
+        for (index, what, now) in
+            [(1, init, 3_600_000), (2, CommandKind::CorrectTime { to: Timestamp(1_000) }, 1_000)]
+        {
+            replica.apply(index, 3_600_000, &encode_command(&Command::internal(what))).unwrap();
+            assert_eq!(time.now(), Timestamp(now));
+        }
     }
 
     #[tokio::test]

@@ -46,10 +46,11 @@ impl Replica {
         (Arc::clone(&state), std::mem::take(&mut *self.applies()).into())
     }
 
-    /// The time of the last entry.
+    /// The time of the last entry, and the entry that last set the time back.
     #[must_use]
-    pub fn at(&self) -> Timestamp {
-        self.lock().at
+    pub fn at(&self) -> (Timestamp, Option<LogIndex>) {
+        let state = self.lock();
+        (state.at, state.time_corrected)
     }
 
     fn lock(&self) -> MutexGuard<'_, Arc<State>> {

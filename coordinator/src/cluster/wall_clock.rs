@@ -1,11 +1,13 @@
-//! The wall clock, without large steps that the majority of coordinators did not make.
+//! The wall clock as the majority of the coordinators has it (ADR 65).
 //!
-//! A clock that jumps far ahead does lasting damage: the log's time never decreases, and renewed certificates are not yet
-//! valid. But a step can also be a correction, after a suspension or a boot with an unset clock, so the peers decide.
+//! A clock that is ahead moves the log's time, and renewed certificates are not yet valid. But a step can also be a
+//! correction, after a suspension or a boot with an unset clock, so the peers decide.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::future::join_all;
 use muster_consensus::Consensus;
 use muster_model::time::Millis;
 use muster_runtime::certificate::BACKDATED;
@@ -15,10 +17,14 @@ use muster_runtime::tls::Tls;
 use crate::cluster::checks::Checks;
 use crate::cluster::hello::{HelloOutcome, WAIT, check};
 
-/// The largest step accepted without confirmation. Certificates signed after it are still valid on a clock five minutes
-/// slow.
-const STEP_MAX_MS: u64 = (BACKDATED.as_secs() - 300) * 1_000;
+/// The largest step accepted without confirmation, and the largest difference between two clocks that agree.
+const STEP_MAX_MS: u64 = 60_000;
+/// That difference for coordinators before 0.5.
+const AGREEMENT_OF_0_4_MS: u64 = (BACKDATED.as_secs() - 300) * 1_000;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Polls between two comparisons while the clock is right.
+const COMPARE_EVERY: u32 = 30;
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Both clocks of the machine at one moment.
 #[derive(Debug, Clone, Copy)]
@@ -47,25 +53,60 @@ impl Reading {
 pub struct FilteredClock {
     machine: SharedClock,
     accepted: Mutex<Reading>,
+    compared: AtomicBool,
+    agreed: AtomicBool,
 }
 
 impl FilteredClock {
-    /// Accepts the system clock's current time as correct.
+    /// Accepts the system clock's current time until the first comparison.
     #[must_use]
     pub fn new(machine: SharedClock) -> Self {
-        Self { accepted: Mutex::new(Reading::of(machine.as_ref())), machine }
+        let accepted = Mutex::new(Reading::of(machine.as_ref()));
+        Self { accepted, machine, compared: AtomicBool::new(false), agreed: AtomicBool::new(false) }
     }
 
     /// Whether the system clock, unfiltered, is close to another coordinator's time.
     #[must_use]
     pub fn confirms(&self, wall_ms: u64) -> bool {
-        wall_ms.abs_diff(self.machine.now_ms()) <= STEP_MAX_MS
+        wall_ms.abs_diff(self.machine.now_ms()) <= AGREEMENT_OF_0_4_MS
     }
 
-    /// The system clock's reading, if it is being ignored.
-    fn unconfirmed(&self) -> Option<Reading> {
-        let (accepted, now) = (self.accepted(), Reading::of(self.machine.as_ref()));
-        (!accepted.fits(now)).then_some(now)
+    /// The system clock, unfiltered.
+    #[must_use]
+    pub fn system_ms(&self) -> u64 {
+        self.machine.now_ms()
+    }
+
+    /// Whether the system clock is being ignored.
+    #[must_use]
+    pub fn is_wrong(&self) -> bool {
+        !self.accepted().fits(Reading::of(self.machine.as_ref()))
+    }
+
+    /// Whether the clocks of a majority have been read since the start.
+    #[must_use]
+    pub fn was_compared(&self) -> bool {
+        self.compared.load(Ordering::Relaxed)
+    }
+
+    /// Whether a majority agreed with the system clock in the last comparison.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        self.agreed.load(Ordering::Relaxed) && !self.is_wrong()
+    }
+
+    /// Adopts the time that a majority of the voters has, and returns whether there is one. Without it, a coordinator that has
+    /// just started takes the earliest, because only a time that is ahead does harm.
+    fn adopt(&self, own: Reading, others: &[u64], voters: usize) -> bool {
+        let all = || std::iter::once(own.wall_ms).chain(others.iter().copied());
+        let agreed = all()
+            .find(|time| 2 * all().filter(|other| other.abs_diff(*time) <= STEP_MAX_MS).count() > voters);
+        let is_first = 2 * all().count() > voters && !self.compared.swap(true, Ordering::Relaxed);
+        if let Some(wall_ms) = agreed.or_else(|| all().min().filter(|_| is_first)) {
+            *self.accepted() = Reading { wall_ms, ..own };
+        }
+        self.agreed.store(agreed.is_some(), Ordering::Relaxed);
+        agreed.is_some()
     }
 
     fn accepted(&self) -> MutexGuard<'_, Reading> {
@@ -88,48 +129,52 @@ impl Clock for FilteredClock {
     }
 }
 
-/// Has the peers confirm large steps, until the future is dropped.
-pub async fn confirm_steps(clock: Arc<FilteredClock>, consensus: Consensus, tls: Arc<Tls>) {
-    let mut previous: Option<Reading> = None;
+/// Compares the clocks at the start, after a step and at intervals, until the future is dropped. A leader whose clock is wrong
+/// hands its role over.
+pub async fn follow_majority(clock: Arc<FilteredClock>, consensus: Consensus, tls: Arc<Tls>) {
+    let (mut was_wrong, mut polls) = (false, 0_u32);
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let unconfirmed = clock.unconfirmed();
-        let before = std::mem::replace(&mut previous, unconfirmed);
-        let Some(reading) = unconfirmed else { continue };
-        let by_s = (i128::from(reading.wall_ms) - i128::from(clock.now_ms())) / 1_000;
-        if majority_confirms(&clock, &consensus, &tls, reading).await {
-            *clock.accepted() = reading;
-            tracing::info!(%by_s, "the system clock was stepped; accepting the new time, which a majority of coordinators \
-                 confirms");
-        } else if before.is_none_or(|before| !before.fits(reading)) {
-            tracing::warn!(
-                %by_s,
-                "the system clock was stepped; ignoring the new time, which no majority of coordinators \
-                 confirms. Correct the clock before restarting this coordinator"
-            );
+        if !clock.was_compared() || clock.is_wrong() || polls.is_multiple_of(COMPARE_EVERY) {
+            let has_majority = compare(&clock, &consensus, &tls).await;
+            let is_wrong = clock.is_wrong();
+            if is_wrong && !was_wrong {
+                tracing::warn!(
+                    "the system clock differs from that of the other coordinators, and is ignored; correct it"
+                );
+            }
+            was_wrong = is_wrong;
+            if has_majority
+                && is_wrong
+                && consensus.status().am_leader
+                && let Err(error) = consensus.transfer_leader(None, TRANSFER_TIMEOUT).await
+            {
+                tracing::warn!(%error, "cannot transfer leadership away from this coordinator, whose clock is wrong");
+            }
         }
+        polls = polls.wrapping_add(1);
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Whether a majority of the voters, counting this node, confirms a reading. Always true for a single coordinator.
-async fn majority_confirms(
-    clock: &FilteredClock,
-    consensus: &Consensus,
-    tls: &Tls,
-    reading: Reading,
-) -> bool {
-    // TLS uses the new time: if the old one was far behind, no certificate is valid by it yet.
+/// Reads the other voters' clocks, and adopts the time that they agree on. Returns whether a majority does.
+pub async fn compare(clock: &FilteredClock, consensus: &Consensus, tls: &Tls) -> bool {
+    // TLS uses the system clock: if the accepted time is far behind, no certificate is valid by it yet.
     let (trust, pins) = (Arc::clone(tls.trust()), Arc::clone(tls.pins()));
     let tls = Tls::new(None, trust, pins, Arc::clone(&clock.machine));
-    let status = consensus.status();
-    let checks = Checks { clock_ms: Some(reading.wall_ms), ..Checks::default() };
-    let (mut agree, mut all) = (1, 1);
-    for other in status.members.iter().filter(|member| member.voter && member.node.id != status.node) {
-        let answer = check(&other.node.endpoint, &other.node.key, &tls, &checks, WAIT).await;
-        agree += usize::from(matches!(answer, HelloOutcome::Hello(_, findings) if findings.clock_agrees));
-        all += 1;
-    }
-    2 * agree > all
+    let (status, before) = (consensus.status(), Reading::of(clock.machine.as_ref()));
+    let checks = Checks { clock_ms: Some(before.wall_ms), ..Checks::default() };
+    let others =
+        Vec::from_iter(status.members.iter().filter(|member| member.voter && member.node.id != status.node));
+    let answers = join_all(
+        others.iter().map(|other| check(&other.node.endpoint, &other.node.key, &tls, &checks, WAIT)),
+    )
+    .await;
+    let times = answers.into_iter().filter_map(|answer| match answer {
+        HelloOutcome::Hello(reply, _) if reply.clock_ms > 0 => Some(reply.clock_ms),
+        HelloOutcome::Hello(_, findings) => findings.clock_agrees.then_some(before.wall_ms),
+        HelloOutcome::Revoked | HelloOutcome::Nothing => None,
+    });
+    clock.adopt(before, &Vec::from_iter(times), others.len() + 1)
 }
 
 #[cfg(test)]
@@ -155,10 +200,32 @@ mod tests {
             assert_eq!(clock.now_ms(), NOW);
             machine.advance(Duration::from_millis(2 * HOUR));
             assert_eq!(clock.now_ms(), NOW + 2 * HOUR);
-            assert_eq!(clock.unconfirmed().map(|reading| reading.wall_ms), Some(wrong + 2 * HOUR));
+            assert!(clock.is_wrong());
             machine.set_wall_ms(NOW + 2 * HOUR + 7);
-            assert!(clock.unconfirmed().is_none());
+            assert!(!clock.is_wrong());
             assert_eq!(clock.now_ms(), NOW + 2 * HOUR + 7);
+        }
+    }
+
+    #[test]
+    fn a_starting_coordinator_takes_the_time_of_the_majority_or_else_the_earliest() {
+        let (early, late) = (NOW - 8 * HOUR, NOW + 8 * HOUR);
+        for (others, time) in [
+            (&[early, early + 900][..], early),
+            (&[late, late], late),
+            (&[early, NOW + 900], NOW),
+            (&[early], early),
+            (&[late], NOW),
+            (&[], NOW),
+        ] {
+            let (machine, clock) = clocks();
+            clock.adopt(Reading::of(machine.as_ref()), others, 3);
+            assert_eq!((clock.now_ms(), clock.is_wrong()), (time, time != NOW), "{others:?}");
+            assert!(!clock.adopt(Reading::of(machine.as_ref()), &[NOW - TEN_YEARS], 3));
+            assert!(
+                others.is_empty() || clock.now_ms() == time,
+                "one peer cannot move a running coordinator's time"
+            );
         }
     }
 

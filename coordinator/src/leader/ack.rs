@@ -9,7 +9,7 @@ use muster_core::reconcile::prepares_shutdown;
 use muster_core::state::State;
 use muster_model::ca::mark;
 use muster_model::ids::HostId;
-use muster_proto::agents::{Ack, DownHost, ProtectedImages, to_agent};
+use muster_proto::agents::{Ack, DownHost, ProtectedImages};
 
 use crate::cluster::group;
 
@@ -22,9 +22,10 @@ const IMAGES_MAX: usize = 1_000;
 
 /// The response to a host's heartbeat. `sequence` is 0 for an unsolicited message.
 #[must_use]
-pub fn ack(consensus: &Consensus, state: &State, host: &HostId, sequence: u64) -> to_agent::Message {
-    to_agent::Message::Ack(Ack {
+pub fn ack(consensus: &Consensus, state: &State, host: &HostId, sequence: u64) -> Ack {
+    Ack {
         sequence,
+        address: state.hosts.get(host).map(|row| row.address.to_string()).unwrap_or_default(),
         coordinators: group::endpoints(consensus),
         down: down_hosts(state, host),
         fenced: impaired::fenced_addresses(state).iter().map(ToString::to_string).collect(),
@@ -34,7 +35,8 @@ pub fn ack(consensus: &Consensus, state: &State, host: &HostId, sequence: u64) -
         preparing_shutdown: prepares_shutdown(state, host),
         protected_images: (sequence % PROTECTED_EVERY == 1)
             .then(|| ProtectedImages { references: Vec::from_iter(protected(state, host)) }),
-    })
+        ..Ack::default()
+    }
 }
 
 /// The other hosts that are down. Each agent checks for itself whether they are also unreachable.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use muster_core::state::command::CommandKind;
+use muster_proto::agents::to_agent;
 
 use super::Leader;
 use crate::leader::ack::ack;
@@ -44,7 +45,10 @@ impl Leader {
         let state = self.parts.replica.state();
         for host in self.parts.sessions.views().into_keys() {
             // A disconnected agent gets the list with its next heartbeat.
-            let _ = self.parts.sessions.send(&host, ack(&self.parts.consensus, &state, &host, 0));
+            let _ = self
+                .parts
+                .sessions
+                .send(&host, to_agent::Message::Ack(ack(&self.parts.consensus, &state, &host, 0)));
         }
     }
 }

@@ -23,6 +23,7 @@ mod reconcile;
 mod route_secrets;
 mod state_copies;
 mod throttle;
+mod time;
 
 use std::time::Duration;
 
@@ -31,8 +32,8 @@ use muster_core::state::command::{Command, CommandKind};
 use muster_model::time::Timestamp;
 use tokio::sync::{Mutex, watch};
 
-use crate::cluster::group;
 use crate::cluster::proposer::ChangeError;
+use crate::cluster::{group, wall_clock};
 use crate::shared::Parts;
 
 /// The polling interval while nothing changes.
@@ -51,18 +52,22 @@ impl Leader {
         Self { parts, exporting: Mutex::const_new(()) }
     }
 
-    /// Runs the duties until `lost` resolves, then closes the agents' sessions.
+    /// Runs the duties until `lost` resolves or the time was set back, which their timers do not expect. Then closes the agents' sessions.
     pub async fn lead_until(self, lost: impl Future<Output = ()>) {
         let duties = Box::pin(self.duties());
         tokio::select! {
             () = duties => {}
             () = lost => {}
+            () = self.correct_time() => {}
         }
         self.parts.liveness.clear();
         self.parts.sessions.close(group::leader_endpoint(&self.parts.consensus));
     }
 
     async fn duties(&self) {
+        if !self.parts.filtered_clock.was_compared() {
+            wall_clock::compare(&self.parts.filtered_clock, &self.parts.consensus, &self.parts.tls).await;
+        }
         // Entries of earlier terms must be applied before deciding anything or accepting agents.
         self.parts.consensus.wait_to_lead().await;
         self.parts.sessions.open();

@@ -140,7 +140,7 @@ fn wildcard_address(advertise: SocketAddr) -> SocketAddr {
     SocketAddr::new(any, advertise.port())
 }
 
-/// Starts the tasks that follow the log's time and confirm steps of the wall clock.
+/// Starts the tasks that follow the log's time and compare the wall clock with the other coordinators'.
 fn keep_time(parts: &Parts) {
     let (stop, follow) = (parts.tasks.token(), parts.time.clone().follow(parts.consensus.watch_applied()));
     parts.tasks.spawn("time", OnError::Log, async move {
@@ -148,7 +148,7 @@ fn keep_time(parts: &Parts) {
         Ok::<(), std::convert::Infallible>(())
     });
     let (stop, clock) = (parts.tasks.token(), Arc::clone(&parts.filtered_clock));
-    let confirm = wall_clock::confirm_steps(clock, parts.consensus.clone(), Arc::clone(&parts.tls));
+    let confirm = wall_clock::follow_majority(clock, parts.consensus.clone(), Arc::clone(&parts.tls));
     parts.tasks.spawn("clock", OnError::Log, async move {
         stop.run_until_cancelled(confirm).await;
         Ok::<(), std::convert::Infallible>(())

@@ -13,7 +13,7 @@ use muster_model::ids::{BootId, HostId};
 use muster_model::image::PushState;
 use muster_proto::agents::agents_server::Agents;
 use muster_proto::agents::{
-    AgentHello, Beat, CollectReply, CollectRequest, FromAgent, ImagePartReply, ImagePartRequest,
+    Ack, AgentHello, Beat, CollectReply, CollectRequest, FromAgent, ImagePartReply, ImagePartRequest,
     ImageStateReply, ImageStateRequest, MetricsReply, MetricsRequest, NotLeader, ProgramInput, ProgramOutput,
     ToAgent, TunnelFrame, UploadImageReply, UploadImageRequest, Welcome, from_agent, to_agent,
 };
@@ -267,7 +267,13 @@ impl Reader {
                 let known = self.sessions.beat(&self.host, self.number, self.clock.monotonic(), ca_of(&beat));
                 self.sessions.vitals(&self.host, self.number, &beat);
                 self.sessions.silences(&self.host, self.number, &beat.silent_ms);
-                let ack = ack(&self.consensus, &self.replica.state(), &self.host, beat.sequence);
+                let state = self.replica.state();
+                let ack = to_agent::Message::Ack(Ack {
+                    disk_stamps: self.sessions.stamps(&state, &self.host, &beat),
+                    clock_ms: self.clock.now_ms(),
+                    ..ack(&self.consensus, &state, &self.host, beat.sequence)
+                });
+                drop(state);
                 known && self.to.send(ToAgent { message: Some(ack) }).await.is_ok()
             }
             from_agent::Message::Report(json) => {

@@ -92,6 +92,7 @@ impl IdentityService for Identities {
             run: self.run.clone(),
             ca: self.authority.ca_mark(),
             findings: None,
+            clock_ms: self.clock.system_ms(),
         };
         write_findings(&mut reply, &checks, findings);
         Ok(Response::new(reply))

@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use muster_core::observe::disk_stamps::DiskStamps;
 use muster_core::observe::symptom::Vitals;
+use muster_core::state::State;
 use muster_model::ids::{BootId, Generation, HostId};
 use muster_model::observed::{Condition, Impairment, Report};
 use muster_model::time::Millis;
@@ -55,6 +57,7 @@ struct Tables {
     /// Clone detection for each host that has sent a heartbeat. It outlives the host's sessions.
     clones: BTreeMap<HostId, Clones>,
     logs: BTreeMap<u64, LogReader>,
+    stamps: DiskStamps,
 }
 
 impl Tables {
@@ -202,6 +205,7 @@ impl Sessions {
         }
         tables.clones.clear();
         tables.logs.clear();
+        tables.stamps = DiskStamps::default();
         drop(tables);
         self.touch();
     }
@@ -290,6 +294,14 @@ impl Sessions {
                 .collect(),
         };
         self.with(host, number, |session| session.vitals = vitals);
+    }
+
+    /// Records the disk stamps of a heartbeat, and returns those for its acknowledgement.
+    #[must_use]
+    pub fn stamps(&self, state: &State, host: &HostId, beat: &Beat) -> HashMap<String, u64> {
+        let known =
+            self.tables().stamps.exchange(state, host, |id| beat.disk_stamps.get(id.as_str()).copied());
+        known.into_iter().map(|(id, count)| (id.to_string(), count)).collect()
     }
 
     /// Records the silent hosts of a heartbeat. Invalid ids are ignored.

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use muster_agent::container::status::{ContainerPhase, ContainerStatus, container_name};
 use muster_agent::decide::diff::{Gates, Step, StepKind};
+use muster_agent::decide::disk_stamp::{DiskStamp, Verification};
 use muster_agent::decide::host::{Host as Agent, Outcome};
 use muster_agent::state::persistent::PersistentState;
 use muster_model::ids::{BootId, HostId, MemberId};
@@ -102,6 +103,10 @@ pub struct FakeHost {
     pub removed: bool,
     /// The members whose volume was destroyed, and which must never run again.
     pub destroyed: BTreeSet<MemberId>,
+    /// What its last test write stored.
+    pub disk_stamp: DiskStamp,
+    /// The members whose volumes a snapshot has set back. The engines' models have no data for them.
+    pub outdated: BTreeSet<MemberId>,
 }
 
 impl FakeHost {
@@ -141,6 +146,8 @@ impl FakeHost {
             kept_off: 0,
             removed: false,
             destroyed: BTreeSet::new(),
+            disk_stamp: DiskStamp::default(),
+            outdated: BTreeSet::new(),
         }
     }
 
@@ -177,6 +184,13 @@ impl FakeHost {
                 there.any(|it| it.seen.addresses.values().any(|address| address == refused))
             },
         )
+    }
+
+    /// Whether its kernel cuts a container of this service off, because a lease has lapsed.
+    #[must_use]
+    pub fn cuts_off(&self, service: &str, now: u64) -> bool {
+        let mut here = self.containers.iter().filter(|(_, it)| it.seen.slot.service.as_str() == service);
+        self.copies.as_ref().is_some_and(|copies| here.any(|(id, _)| copies.cuts_off(*id, now)))
     }
 
     /// Whether Docker responds.
@@ -218,7 +232,8 @@ impl FakeHost {
         let mut ledger = std::mem::take(&mut self.agent.ledger);
         self.backup = Some(ledger.clone());
         ledger.resume(self.stamp(now));
-        self.agent = Agent { ledger, ..Agent::default() };
+        let disk = Verification::new(self.disk_stamp.clone(), self.stamp(now));
+        self.agent = Agent { ledger, disk, ..Agent::default() };
     }
 
     /// Restarts the agent from the backup of its persistent state.
@@ -258,7 +273,7 @@ impl FakeHost {
             let known = self.agent.ledger.volumes.get(&member.member);
             let had_data = member.has_data || known.is_some_and(|known| !known.with_data.is_empty());
             let has = self.volumes.get(&member.member).is_some_and(|volume| volume.data);
-            if has || member.rendered.volumes.is_empty() {
+            if has || member.rendered.volumes.is_empty() || self.outdated.contains(&member.member) {
                 continue;
             }
             gates.volumes_empty.insert(member.member);

@@ -19,6 +19,7 @@ pub mod plant;
 pub mod questions;
 pub mod rate;
 pub mod replacements;
+pub mod restored_disks;
 pub mod restores;
 pub mod rng;
 pub mod s3_late_return;

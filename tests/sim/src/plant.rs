@@ -38,6 +38,8 @@ pub enum Plant {
     CanaryLies,
     WeakQuorum,
     LetsIn,
+    NoDiskStamps,
+    EndlessLeases,
     NoSyncRewrite,
     NoWitness,
     NoCycleCheck,
@@ -45,7 +47,7 @@ pub enum Plant {
 
 impl Plant {
     /// The bugs of the main series, with their names for `--plant`.
-    pub const ALL: [(&'static str, Self); 27] = [
+    pub const ALL: [(&'static str, Self); 29] = [
         ("no-fences", Self::NoFences),
         ("older-plan", Self::OlderPlan),
         ("old-observation", Self::OldObservation),
@@ -73,6 +75,8 @@ impl Plant {
         ("canary-lies", Self::CanaryLies),
         ("weak-quorum", Self::WeakQuorum),
         ("lets-in", Self::LetsIn),
+        ("no-disk-stamps", Self::NoDiskStamps),
+        ("endless-leases", Self::EndlessLeases),
     ];
 
     /// Those that only the `--fencing` series can catch.
@@ -113,6 +117,8 @@ impl Plant {
             Self::CanaryLies => "S3: canaries pass through a server as soon as it runs",
             Self::WeakQuorum => "S3: objects are acknowledged on one drive less than they need",
             Self::LetsIn => "S3: hosts report a fence but do not enforce it",
+            Self::NoDiskStamps => "agents write no disk stamps",
+            Self::EndlessLeases => "Redis `replicated`: a lease never lapses",
             Self::NoSyncRewrite => "PostgreSQL: a fence deletes the leader key and does not rewrite `/sync`",
             Self::NoWitness => "PostgreSQL: a fence trusts `/sync` although the primary has not seen it",
             Self::NoCycleCheck => "PostgreSQL: a fence does not wait for the primary to complete a cycle",

@@ -84,7 +84,9 @@ fn replaced<'a>(state: &'a State, reconcilers: &[&str], now: Timestamp) -> Vec<&
             }
         });
     let members = acts.filter_map(|act| match act {
-        Act::Retire { member, .. } | Act::ShutOut { member } => state.members.get(&member),
+        Act::Retire { member, .. } | Act::RetireToReserve { member, .. } | Act::ShutOut { member } => {
+            state.members.get(&member)
+        }
         _ => None,
     });
     members.filter(|member| state.hosts.get(&member.host).is_some_and(|host| !host.is_up())).collect()

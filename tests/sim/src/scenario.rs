@@ -12,8 +12,11 @@ use crate::oracle::unfinished;
 use crate::plant::Plant;
 use crate::rng::Rng;
 use crate::spec::{Platform, has_fencing};
+use crate::volumes::Copies;
 use crate::world::{MessageFaults, RELIABLE, World, host_id};
-use crate::{fencing, galera_partition, operators, permanent_loss, s3_late_return, shutdowns};
+use crate::{
+    fencing, galera_partition, operators, permanent_loss, restored_disks, s3_late_return, shutdowns,
+};
 
 /// The length of the fault phase, and the deadline for convergence, in milliseconds. An update of all services restarts up to
 /// 26 members in turn, which alone takes about 300 s.
@@ -69,6 +72,13 @@ fn begin(seed: u64, plant: Option<Plant>) -> (World, Platform) {
     }
     if has_fencing(seed) {
         world.enable_fencing((seed % 11 == 3).then_some((seed / 11 % 3) as usize));
+    }
+    // In the other seeds, Redis fails over without a lease.
+    if has_fencing(seed) && seed % 5 != 1 {
+        let is_guarded = plant != Some(Plant::EndlessLeases);
+        for host in world.hosts.iter_mut().filter(|host| host.fencing) {
+            host.copies = Some(Copies::new(is_guarded));
+        }
     }
     if clocks::have_offsets(seed) {
         world.clocks = Some(Clocks::new(seed, &mut world.hosts));
@@ -210,6 +220,10 @@ fn play(world: &mut World, platform: &Platform, seed: u64) -> Result<u64, String
     let mut repaired = repair(world, platform, leaves)?;
     if has_fencing(seed) {
         fencing::lose_a_primary(world)?;
+        repaired = repaired.max(repair(world, platform, None)?);
+    }
+    if world.hosts.iter().all(|host| host.fencing) {
+        restored_disks::one_is_restored(world, seed)?;
         repaired = repaired.max(repair(world, platform, None)?);
     }
     if permanent_loss::loses_one(seed) && platform.survives_a_host() {

@@ -225,7 +225,9 @@ impl Platform {
             | Plant::OlderPlan
             | Plant::OldObservation
             | Plant::OldHosts
+            | Plant::NoDiskStamps
             | Plant::NextEarly => true,
+            Plant::EndlessLeases => self.replicated.is_some() && self.fences_redis,
             Plant::RefillsEarly => {
                 self.nats.is_some() || [self.mariadb, self.redis, self.s3].contains(&Some("single"))
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use muster_core::facts::needed_secrets;
+use muster_core::observe::disk_stamps::DiskStamps;
 use muster_core::observe::liveness::Tracker;
 use muster_core::observe::reports::from_report;
 use muster_core::state::command::{Command, CommandKind, HostRegistration, LogMeta, Rejected};
@@ -15,7 +16,9 @@ use muster_model::ids::{HostId, LogIndex, MemberId, Name};
 use muster_model::observed::{
     Condition, ENGINE_NOT_ANSWERING, EngineStatus, HostFacts, MemberStatus, Report, SHUTTING_DOWN, TaskAnswer,
 };
-use muster_model::plan::{COPIES_FEATURE, FENCING, HostPlan, PARTIAL_FAILURES_FEATURE, Task};
+use muster_model::plan::{
+    COPIES_FEATURE, FENCING, HostPlan, MEMBER_LEASES_FEATURE, PARTIAL_FAILURES_FEATURE, Task,
+};
 use muster_model::spec::PlatformSpec;
 use muster_model::time::{Millis, Timestamp};
 
@@ -28,6 +31,7 @@ use crate::oracle::Oracle;
 use crate::plant::{self, Plant};
 use crate::questions::{Question, Questions};
 use crate::rng::Rng;
+use crate::volumes::Copies;
 
 /// Length of one step of the simulation, milliseconds.
 pub const TICK: u64 = 500;
@@ -82,6 +86,8 @@ pub struct World {
     pub confirmations: u64,
     /// The numbers of applied and of rejected entries.
     pub entries: (u64, u64),
+    /// The leader's knowledge of the hosts' stamps.
+    pub disk_stamps: DiskStamps,
     tracker: Tracker,
     commands: Vec<(u64, Command)>,
     plans: Vec<(u64, usize, HostPlan)>,
@@ -147,6 +153,7 @@ impl World {
             questions: Questions::default(),
             confirmations: 0,
             entries: (0, 0),
+            disk_stamps: DiskStamps::default(),
             tracker: Tracker::new(stamp(0)),
             commands: Vec::new(),
             plans: Vec::new(),
@@ -187,7 +194,8 @@ impl World {
     pub fn join_host(&mut self) {
         let number = self.hosts.len() + 1;
         let fencing = self.hosts.iter().any(|host| host.fencing);
-        self.hosts.push(FakeHost { fencing, ..FakeHost::new(number, host_id(number)) });
+        let copies = self.hosts.iter().any(|host| host.copies.is_some()).then(|| Copies::new(true));
+        self.hosts.push(FakeHost { fencing, copies, ..FakeHost::new(number, host_id(number)) });
         self.register(number);
     }
 
@@ -233,6 +241,7 @@ impl World {
     pub fn tick(&mut self) -> Result<(), String> {
         self.now += TICK;
         self.hosts_tick();
+        crate::volumes::copies::tick_all(self);
         let mut moment = Moment { hosts: &mut self.hosts, now: self.now, rng: &mut self.rng };
         self.engines.tick(&mut moment)?;
         self.lead();
@@ -252,6 +261,9 @@ impl World {
             crate::shutdowns::tick(self, at);
             if !self.hosts[at].awake(now) {
                 continue;
+            }
+            if self.hosts[at].fencing {
+                crate::restored_disks::exchange_stamps(self, at, self.leads());
             }
             if !self.hosts[at].disk_stall.contains(&now) {
                 let mut moment = Moment { hosts: &mut self.hosts, now, rng: &mut self.rng };
@@ -334,11 +346,14 @@ impl World {
                 memory_bytes: 16 << 30,
                 mesh_key: format!("key-{}", host.number),
                 quarantine: host.quarantined(),
+                restored: host.agent.ledger.restored.clone(),
+                unverified: host.agent.disk.is_pending(),
                 shut_out: host.agent.plan().map(|plan| plan.network.shut_out.clone()).unwrap_or_default(),
                 features: [
                     (FENCING, host.fencing),
                     (PARTIAL_FAILURES_FEATURE, host.fencing),
                     (COPIES_FEATURE, host.copies.is_some()),
+                    (MEMBER_LEASES_FEATURE, host.copies.is_some()),
                     (DISK_SPACE_FEATURE, host.full_disk.is_some()),
                 ]
                 .into_iter()
@@ -414,7 +429,7 @@ impl World {
         }
         self.leader_at = until;
         self.tracker = Tracker::new(self.monotonic(until));
-        self.settled = None;
+        (self.settled, self.disk_stamps) = (None, DiskStamps::default());
         let stale = self.past.take().unwrap_or_else(|| self.state.clone());
         for command in reconcile::run(&stale, now) {
             let at = self.now + self.rng.below(5_000);

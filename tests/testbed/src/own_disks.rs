@@ -105,6 +105,22 @@ impl Host {
         Ok(self.exec(&["mountpoint", "--fs-devno", MOUNT])?.stdout.trim().to_owned())
     }
 
+    /// Copies the data disk, which stalls meanwhile, as a provider's snapshot does.
+    pub fn take_snapshot(&self) -> Result<()> {
+        let mut copy = Command::new("cp");
+        copy.arg("--sparse=always").arg(self.data_disk()).arg(image(self.disk(), "snapshot"));
+        self.stall_disk(true)?;
+        let copied = checked(&mut copy, "", TIMEOUT);
+        self.stall_disk(false).and(copied).map(drop)
+    }
+
+    /// Cuts its power, and boots it with the snapshot, which is used up. Docker's disk stays as it is.
+    pub fn restore_snapshot(&self) -> Result<()> {
+        self.kill()?;
+        fs::rename(image(self.disk(), "snapshot"), self.data_disk())?;
+        self.start()
+    }
+
     /// Suspends or resumes all writes to the data disk.
     pub fn stall_disk(&self, stalled: bool) -> Result<()> {
         self.data_device()?;

@@ -126,6 +126,7 @@ fn member() -> MemberPlan {
         disk_limit: None,
         disk_class: None,
         raised_memory: None,
+        accepts_restore: None,
         hash: Default::default(),
         links: Default::default(),
     }

@@ -105,6 +105,7 @@ fn operation(kind: &str, state: OperationState, step: &str) -> OperationView {
 /// A platform whose only host is not this machine.
 fn one_host(scheduling: Scheduling, rests: bool, run: &str) -> PlatformView {
     let host = HostView {
+        former_name: None,
         id: HostId::new("0123456789abcdef").unwrap(),
         name: name("h-far"),
         address: "192.0.2.1".to_owned(),

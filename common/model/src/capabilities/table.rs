@@ -66,6 +66,7 @@ pub static TABLE: &[Capability] = &[
     GATEWAY_IPV6,
     CLASSES,
     DISK_SPACE,
+    MEMBER_LEASES,
     feature(Agent::Optional(LAYERS_FEATURE)),
     feature(Agent::Optional(TUNNEL_FEATURE)),
     feature(Agent::Optional(plan::DISK_THAW_FEATURE)),
@@ -120,6 +121,9 @@ pub const GATEWAY_IPV6: Capability = row(5, Agent::Optional(plan::IPV6_FEATURE),
 
 /// The class of each member. Without it, members keep the priority that their containers have.
 pub const CLASSES: Capability = row(6, Agent::Optional(plan::CLASSES_FEATURE), &[]);
+
+/// The leases of database members. Without the feature, a member has none.
+pub const MEMBER_LEASES: Capability = row(6, Agent::Optional(plan::MEMBER_LEASES_FEATURE), &[]);
 
 /// The agent measures disk space, and stops a member at its limit.
 pub const DISK_SPACE_FEATURE: &str = "disk-space";

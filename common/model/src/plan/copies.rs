@@ -14,6 +14,8 @@ use crate::time::{Millis, Timestamp};
 pub const COPIES_FEATURE: &str = "volume-copies";
 /// The agent feature that watches volumes, exchanges changed blocks, and keeps a copy that may be the last one.
 pub const PATCHES_FEATURE: &str = "volume-patches";
+/// The agent feature that applies [`Lease::spares_host`].
+pub const MEMBER_LEASES_FEATURE: &str = "member-leases";
 /// The port on mesh addresses for transfers (TCP) and lease renewals (UDP). Only root can listen on it.
 pub const COPY_PORT: u16 = 947;
 /// A new copy must leave this much of a disk free.
@@ -122,6 +124,9 @@ pub struct Lease {
     pub grantors: Vec<Ipv4Addr>,
     /// How long a renewal lasts.
     pub term: Millis,
+    /// The host itself still reaches the member, so that its agent can check it and change its role.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spares_host: bool,
 }
 
 /// A grantor's side of a [`Lease`].

@@ -83,6 +83,8 @@ pub enum ProblemType {
     UpdatePending,
     /// An image is old, or a host's security updates have been pending for a week.
     PatchDue,
+    /// A host has returned with an earlier state of its disk.
+    DiskRestored,
     /// Something to know or to improve, which is not sent to receivers. Its ID starts with the name of its check.
     Advice,
     /// A type that only a newer version knows.

@@ -143,7 +143,9 @@ impl<'a> Group<'a> {
         self.may_move()?;
         let standby = self.standby().filter(|standby| standby.automatic).ok_or_else(manual)?;
         let is_fencing = self.all_copies(|copy| copy.stage == CopyStage::Fencing);
-        if !is_fencing && lost_at.after(LEASE_OVERRUN).since(as_of) > standby.max_loss {
+        // A takeover that has begun ends only if the copy turns out to be older, as after a restore of its host.
+        let down_since = self.state.hosts.get(self.host).filter(|_| is_fencing).map(|host| host.since);
+        if down_since.unwrap_or_else(|| lost_at.after(LEASE_OVERRUN)).since(as_of) > standby.max_loss {
             return Err(too_old(standby.max_loss));
         }
         for copy in self.copies() {

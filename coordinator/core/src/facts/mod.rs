@@ -15,12 +15,14 @@ pub mod growth;
 pub mod holds;
 pub mod impaired;
 pub mod jobs;
+pub mod leases;
 pub mod per_host;
 pub mod prerequisites;
 mod reason;
 pub mod references;
 pub mod rehearsal;
 pub mod restore;
+pub mod restored_disk;
 pub mod restriction;
 pub mod revisions;
 pub mod secrets;
@@ -111,6 +113,8 @@ pub fn service_facts<'a>(state: &'a State, name: &'a Name, now: Timestamp) -> Op
 fn member_facts(state: &State, id: MemberId, member: &Member, now: Timestamp) -> MemberFacts {
     let host = state.hosts.get(&member.host);
     let host_up = host.is_some_and(|host| host.works());
+    let was_primary =
+        state.services.get(&member.slot.service).is_some_and(|it| it.primaries.includes(member.slot.index));
     MemberFacts {
         slot: member.slot.index,
         member: id,
@@ -136,12 +140,9 @@ fn member_facts(state: &State, id: MemberId, member: &Member, now: Timestamp) ->
         had_data: member.has_data,
         lost: host_up && member.has_lost_data(),
         fenced: fences::is_held(state, id, member),
-        awaited_until: holds::awaited_until(state, &member.host).filter(|_| {
-            state
-                .services
-                .get(&member.slot.service)
-                .is_some_and(|it| it.primaries.includes(member.slot.index))
-        }),
+        leased: leases::is_leased(state, member),
+        was_primary,
+        awaited_until: holds::awaited_until(state, &member.host).filter(|_| was_primary),
         kept: host_up && member.is_kept(),
         create_error: create_error(member).filter(|_| host_up).cloned().unwrap_or_default(),
         shut_out: member

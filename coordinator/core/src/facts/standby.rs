@@ -1,7 +1,7 @@
-//! How often a standby is really updated, and when its lease can cut the app off (ADR 50).
+//! How often a standby is really updated, and when a lease can cut a member off (ADR 50).
 
 use muster_model::capabilities::FREQUENT_COPIES;
-use muster_model::ids::{HostId, Name};
+use muster_model::ids::{HostId, MemberId, Name};
 use muster_model::plan::CopySchedule;
 use muster_model::spec::Span;
 
@@ -34,18 +34,8 @@ pub fn schedule(state: &State, member: &Member) -> Option<CopySchedule> {
 #[must_use]
 pub fn lease_lines(state: &State, name: &Name) -> (Vec<String>, Vec<String>) {
     let (mut single, mut others) = (Vec::new(), Vec::new());
-    let Some(term) = state.spec().map(|spec| Span(spec.detection.down_after())) else {
-        return (single, others);
-    };
     for (id, member) in state.members_of(name).into_values() {
-        let Some(group) = Group::of(state, id).filter(|it| it.standby().is_some_and(|it| it.automatic))
-        else {
-            continue;
-        };
-        let grantors: Vec<&HostId> = match group.copies().find_map(|copy| copy.lease.as_ref()) {
-            Some(lease) => lease.grantors.iter().collect(),
-            None => state.hosts.keys().filter(|id| *id != group.host && is_usable(state, id)).collect(),
-        };
+        let Some((grantors, term)) = lease_of(state, id, member) else { continue };
         let (slot, host) = (&member.slot, |id| state.host_name(id));
         let grantors = match grantors[..] {
             [] => continue,
@@ -66,4 +56,18 @@ pub fn lease_lines(state: &State, name: &Name) -> (Vec<String>, Vec<String>) {
         ));
     }
     (single, others)
+}
+
+/// The grantors and the term of a member's lease. Those of an app are predicted until it has one.
+fn lease_of<'a>(state: &'a State, id: MemberId, member: &'a Member) -> Option<(Vec<&'a HostId>, Span)> {
+    if let Some(lease) = &member.lease {
+        let is_primary = state.services.get(&member.slot.service)?.primaries.includes(member.slot.index);
+        return is_primary.then(|| (lease.grantors.iter().collect(), Span(lease.term)));
+    }
+    let group = Group::of(state, id).filter(|it| it.standby().is_some_and(|it| it.automatic))?;
+    let grantors = match group.copies().find_map(|copy| copy.lease.as_ref()) {
+        Some(lease) => lease.grantors.iter().collect(),
+        None => state.hosts.keys().filter(|id| *id != group.host && is_usable(state, id)).collect(),
+    };
+    Some((grantors, Span(state.spec()?.detection.down_after())))
 }

@@ -1,4 +1,4 @@
-//! Records what agents report about the copies of volumes.
+//! Records what agents report about the copies of volumes, and about leases.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use muster_model::time::{Millis, Timestamp};
 
 use crate::facts::standby::schedule;
 use crate::state::command::{Act, Command, CommandKind};
-use crate::state::{Member, State};
+use crate::state::{CopyLease, Member, State};
 
 /// The changes in a host's report. Each part counts only if that host has the role.
 pub fn changes(state: &State, host: &HostId, reports: &CopyReports) -> Option<Command> {
@@ -68,6 +68,16 @@ fn change(
     member: MemberId,
     row: &Member,
 ) -> Option<Act> {
+    let confirm = |lease: &mut CopyLease| {
+        lease.enforced |= row.host == *host && reports.enforced.get(&member) == Some(&lease.epoch);
+        if lease.grantors.contains(host) && reports.expired.get(&member) == Some(&lease.epoch) {
+            lease.expired.insert(host.clone());
+        }
+    };
+    if let Some(mut lease) = row.lease.clone() {
+        confirm(&mut lease);
+        return (row.lease.as_ref() != Some(&lease)).then_some(Act::Lease { member, lease: Some(lease) });
+    }
     let (mut copy, mut age) = (row.copy.clone()?, None);
     let to = state.hosts.get(&copy.host).map(|target| target.mesh_address);
     if let Some(sent) = reports.sent.get(&member).filter(|sent| row.host == *host && sent.to == to) {
@@ -80,12 +90,7 @@ fn change(
         }
         copy.received = *received;
     }
-    if let Some(lease) = &mut copy.lease {
-        lease.enforced |= row.host == *host && reports.enforced.get(&member) == Some(&lease.epoch);
-        if lease.grantors.contains(host) && reports.expired.get(&member) == Some(&lease.epoch) {
-            lease.expired.insert(host.clone());
-        }
-    }
+    copy.lease.iter_mut().for_each(confirm);
     (row.copy.as_ref() != Some(&copy)).then_some(Act::Copy { member, copy: Some(copy), age })
 }
 

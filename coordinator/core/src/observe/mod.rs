@@ -3,6 +3,7 @@
 pub mod awaited;
 pub mod copies;
 pub mod disk_space;
+pub mod disk_stamps;
 mod failures;
 pub(crate) mod findings;
 mod impairment;

@@ -8,10 +8,10 @@ use muster_model::plan::{COPY_PORT, Copies, CopyStage, Grant, Lease, ReceiveOrde
 
 use crate::facts::copies::users;
 use crate::facts::standby::{schedule, sends_patches, takes_patches};
-use crate::facts::superseded;
+use crate::facts::{leases, superseded};
 use crate::images;
 use crate::kind::parts::known_name;
-use crate::state::{Member, Phase, State, VolumeCopy};
+use crate::state::{CopyLease, Member, Phase, State, VolumeCopy};
 
 /// By host; hosts without a part are absent.
 pub type AllCopies<'a> = BTreeMap<&'a HostId, Copies>;
@@ -25,9 +25,14 @@ pub fn all(state: &State) -> AllCopies<'_> {
         {
             all.entry(&member.host).or_default().receive.entry(from).or_default();
         }
+        if let Some(lease) = &member.lease {
+            add_lease(state, &mut all, *id, member, lease, leases::is_revoked(state, *id, member));
+        }
         let Some(copy) = &member.copy else { continue };
         all.entry(&copy.host).or_default().receive.entry(*id).or_default();
-        add_lease(state, &mut all, *id, member, copy);
+        if let Some(lease) = &copy.lease {
+            add_lease(state, &mut all, *id, member, lease, copy.stage == CopyStage::Fencing);
+        }
         if member.is_planned() {
             add_transfer(state, &mut all, *id, member, copy);
             if let Some(previous) = &copy.previous {
@@ -79,15 +84,19 @@ fn add_lease<'a>(
     all: &mut AllCopies<'a>,
     id: MemberId,
     member: &'a Member,
-    copy: &'a VolumeCopy,
+    lease: &'a CopyLease,
+    revoked: bool,
 ) -> Option<()> {
-    let revoked = copy.stage == CopyStage::Fencing;
-    let lease = copy.lease.as_ref().filter(|_| member.is_planned() || revoked)?;
+    (member.is_planned() || revoked).then_some(())?;
     let (epoch, term, to) = (lease.epoch, lease.term, state.hosts.get(&member.host)?.mesh_address);
     let addresses = users(state, id, member).flat_map(|row| &row.addresses).map(|it| it.address).collect();
     let grantors = lease.grantors.iter().filter_map(|host| state.hosts.get(host)).filter(|_| !revoked);
     let grantors = grantors.map(|host| host.mesh_address).collect();
-    all.entry(&member.host).or_default().leases.insert(id, Lease { epoch, addresses, grantors, term });
+    let spares_host = member.lease.is_some();
+    all.entry(&member.host)
+        .or_default()
+        .leases
+        .insert(id, Lease { epoch, addresses, grantors, term, spares_host });
     for grantor in lease.grantors.iter().filter(|_| member.is_planned()) {
         all.entry(grantor)
             .or_default()

@@ -123,7 +123,7 @@ impl<'a> Plans<'a> {
     fn outline<'b>(&'b self, host: &'b HostId) -> Option<Outline<'b>> {
         let state = self.state;
         let active: Vec<(MemberId, &Member)> =
-            state.members_on(host).filter(|(_, member)| member.is_planned()).collect();
+            state.members_on(host).filter(|(_, member)| member.is_planned() || member.in_reserve).collect();
         let tasks = state.tasks.values().filter(|row| row.host == *host && row.answer.is_none());
         let mut shut_out = fencing::refused_by(state, host, &self.shut_out);
         shut_out.extend(fences::refused_by(state, host, &self.fenced));
@@ -166,6 +166,10 @@ impl<'a> Plans<'a> {
             raised_memory: active
                 .iter()
                 .filter_map(|(id, row)| Some((*id, watches::raised_memory(state, row)?)))
+                .collect(),
+            accepted_restores: active
+                .iter()
+                .filter_map(|(id, row)| Some((*id, row.accepts_restore?)))
                 .collect(),
             disk_limits: active.iter().filter_map(|(id, row)| Some((*id, disk_limit(state, row)?))).collect(),
             outdated_setups: active
@@ -217,6 +221,8 @@ struct Outline<'a> {
     disk_classes: Vec<(MemberId, muster_model::plan::Class)>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     raised_memory: Vec<(MemberId, u64)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    accepted_restores: Vec<(MemberId, u64)>,
     discard: Vec<MemberId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     purge: Vec<muster_model::plan::Purge>,
@@ -328,6 +334,7 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
         disk_class: disk_class::of(state, member),
         disk_limit: disk_limit(state, member),
         raised_memory: watches::raised_memory(state, member),
+        accepts_restore: member.accepts_restore,
         hash: Once::default(),
         links: links.of_member(member),
     })

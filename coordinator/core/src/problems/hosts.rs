@@ -55,6 +55,9 @@ checks!(
                 }
                 None => {
                     let why = match host.conditions.iter().any(|it| it.code == SHUTTING_DOWN) {
+                        _ if host.former_name.is_some() => {
+                            "it was given up; repeat `muster host replace` to finish its replacement"
+                        }
                         true => "it was shut down; start the server",
                         false => "its agent sends no heartbeats; check that the server is running",
                     };

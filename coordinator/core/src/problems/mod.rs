@@ -13,6 +13,7 @@ mod operations;
 mod outgrown;
 mod receivers;
 mod repairs;
+mod restored_disks;
 mod services;
 mod updates;
 mod volumes;
@@ -32,6 +33,7 @@ pub fn checks() -> impl Iterator<Item = &'static Check> {
         coordinators::CHECKS,
         hosts::CHECKS,
         disks::CHECKS,
+        restored_disks::CHECKS,
         repairs::CHECKS,
         services::CHECKS,
         outgrown::CHECKS,

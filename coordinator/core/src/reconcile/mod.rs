@@ -30,6 +30,7 @@ pub use members::dependencies::{awaited_prerequisite, due_jobs};
 pub use members::expand::kept_image;
 pub use members::retire::surplus_status;
 pub use members::start::may_start;
+pub use operations::disk_stop::is_stranded;
 pub use operations::host_loss::present_facts;
 #[cfg(test)]
 pub use operations::operate::crossed;
@@ -83,6 +84,7 @@ pub const ALL: &[(&str, Reconciler)] = &[
     ("copies", Reconciler::Timed(copies::copies)),
     ("expand", Reconciler::OnChange(members::expand::expand)),
     ("retire", Reconciler::Timed(members::retire::retire)),
+    ("reserve", Reconciler::OnChange(members::reserve::reserve)),
     ("follow", Reconciler::OnChange(members::follow::follow)),
     ("admit", Reconciler::Timed(members::unfence::admit)),
     ("blocks", Reconciler::OnChange(hosts::blocks::blocks)),
@@ -99,6 +101,7 @@ pub const ALL: &[(&str, Reconciler)] = &[
     // Before `operate`, so that a cancellation makes the step that would inject the fault stale.
     ("drills", Reconciler::Timed(drill_schedule::drills)),
     ("procedure", Reconciler::Timed(operations::procedure::due)),
+    ("restored-disk", Reconciler::Timed(members::restored_disk::restored_disk)),
     ("shutdown", Reconciler::Timed(hosts::shutdown::shutdown)),
     ("drain", Reconciler::Timed(hosts::drain::drain)),
     ("maintenance", Reconciler::Timed(hosts::maintenance::maintenance)),
@@ -108,6 +111,7 @@ pub const ALL: &[(&str, Reconciler)] = &[
     ("asked", Reconciler::Timed(operations::pending_restart::asked)),
     ("operate", Reconciler::Timed(operations::operate::operate)),
     ("unguard", Reconciler::Timed(members::unguard::unguard)),
+    ("lease", Reconciler::OnChange(members::lease::lease)),
     ("authority", Reconciler::OnChange(hosts::ca_rotation::authority)),
     ("publish", Reconciler::OnChange(hosts::publish::publish)),
 ];

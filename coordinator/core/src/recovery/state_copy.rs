@@ -221,6 +221,8 @@ fn member_row(member: &Member) -> Member {
         started: false,
         parked: false,
         drain: None,
+        lease: None,
+        in_reserve: false,
         origin: None,
         observed: None,
         observed_at: Timestamp(0),

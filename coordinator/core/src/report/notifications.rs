@@ -17,8 +17,10 @@ const DETAILS_MAX: usize = 12;
 const DETAIL_LEN_MAX: usize = 400;
 
 /// How long a problem must last before it is announced.
-const fn delay(code: ProblemType) -> Millis {
-    Millis::seconds(match code {
+fn delay(problem: &ProblemView) -> Millis {
+    Millis::seconds(match problem.code {
+        // A checkpoint can free enough space to end the refusal of writes within seconds, until the next one.
+        ProblemType::DiskFull if problem.id.starts_with("database-full/") => 0,
         ProblemType::HostDown | ProblemType::OperationPaused => 10,
         // Longer than the detection of a lost host, which may turn out to be the cause.
         ProblemType::Failover | ProblemType::HostImpaired => 15,
@@ -111,7 +113,7 @@ impl Tracker {
     }
 
     fn has_lasted(&self, problem: &ProblemView, now: Timestamp) -> bool {
-        self.first_seen(problem).is_some_and(|first| now.since(first) >= delay(problem.code))
+        self.first_seen(problem).is_some_and(|first| now.since(first) >= delay(problem))
     }
 }
 

@@ -1,10 +1,12 @@
-//! Why a host cannot be removed, and what to do about each member on it.
+//! Why a host cannot be removed or replaced, and what to do about each member on it.
 
 use muster_model::ids::{HostId, MemberId};
+use muster_model::plan::FENCING;
 
 use crate::facts::per_host::is_per_host;
 use crate::facts::{kind_of, layout_of, service_facts};
-use crate::state::{Member, Phase, State};
+use crate::state::format::FORMAT_6;
+use crate::state::{Member, Phase, Silence, State};
 
 /// The most members that a message lists. The rest are counted.
 const NAMED_MAX: usize = 8;
@@ -27,9 +29,32 @@ pub fn refusal(state: &State, id: &HostId) -> Option<String> {
     let first = if host.is_up() {
         format!("empty it with `muster host drain {}`", host.name)
     } else {
-        "it is down, so replace them first".to_owned()
+        format!(
+            "it is down, so replace them first; `muster host replace {} HOST` does that on a new server",
+            host.name
+        )
     };
     Some(format!("host `{}` still has members: {first}{named}{more}", host.name))
+}
+
+/// Why a host cannot be given up for a successor.
+#[must_use]
+pub fn replacement_refusal(state: &State, id: &HostId) -> Option<String> {
+    let host = state.hosts.get(id).filter(|host| host.former_name.is_none())?;
+    let name = &host.name;
+    let is_pinged = host.boot.is_some()
+        && state.hosts.values().any(|other| other.is_up() && other.facts.supports(FENCING));
+    let why = match host.silence {
+        _ if state.format < FORMAT_6 => {
+            return Some("not all coordinators run this version; run `muster upgrade` first".to_owned());
+        }
+        _ if host.receives_plans() => "its agent sends heartbeats",
+        None | Some(Silence::Unreachable) if is_pinged => "other hosts still reach it",
+        _ => return None,
+    };
+    Some(format!(
+        "host `{name}` may still be running: {why}; power it off, or move its members with `muster host drain {name}`"
+    ))
 }
 
 fn remedy(state: &State, member: &Member, up: bool) -> String {

@@ -11,8 +11,9 @@ use crate::kind::defaults::{self, Defaults};
 use crate::kind::settings::Fields;
 use crate::kinds::gateway::routes::is_gateway;
 use crate::kinds::gateway::{cookie_filter, login};
-use crate::kinds::kind;
+use crate::kinds::{kind, lacks_automatic_failover};
 use crate::spec::engine_pins::newer_defaults;
+use crate::state::format::{FORMAT_5, FORMAT_6};
 
 pub const DEFAULTS: &str = "defaults-2";
 
@@ -64,7 +65,22 @@ const QUERY_STATISTICS: Setting = Setting {
     set: |spec| drop(spec.settings.insert(activity::KEY.to_owned(), true.into())),
 };
 
+const REDIS_FAILOVER: Setting = Setting {
+    code: "redis-failover",
+    severity: Severity::Normal,
+    restarts: false,
+    lacks: |spec, _| {
+        lacks_automatic_failover(spec).then(|| {
+            "the primary fails over without an operator, and stops serving if it is cut off from the other hosts; to \
+             decline, write `failover: manual`"
+                .into()
+        })
+    },
+    set: |spec| drop(spec.settings.insert("failover".to_owned(), "automatic".into())),
+};
+
 pub const ALL: &[Setting] = &[
+    REDIS_FAILOVER,
     QUERY_STATISTICS,
     STANDBY_INTERVAL,
     GATEWAY_IPV6,
@@ -120,9 +136,15 @@ impl Setting {
     }
 }
 
-/// Adds the settings of state format 5 that a file omits, except to the services that lack them in `kept`.
-pub fn complete(spec: &mut PlatformSpec, kept: Option<&PlatformSpec>) {
-    for setting in [STANDBY_INTERVAL, GATEWAY_IPV6, QUERY_STATISTICS] {
+/// Adds the settings of this state format that a file omits, except to the services that lack them in `kept`.
+pub fn complete(spec: &mut PlatformSpec, kept: Option<&PlatformSpec>, format: u32) {
+    let all = [
+        (FORMAT_5, STANDBY_INTERVAL),
+        (FORMAT_5, GATEWAY_IPV6),
+        (FORMAT_5, QUERY_STATISTICS),
+        (FORMAT_6, REDIS_FAILOVER),
+    ];
+    for (_, setting) in all.into_iter().filter(|(since, _)| *since <= format) {
         let kept = with_shared_volumes(spec, kept.map(|kept| setting.lacking(kept)).unwrap_or_default());
         setting.store(spec, |name| !kept.contains(name));
     }

@@ -19,7 +19,7 @@ use crate::spec::engine_pins::Pins;
 use crate::spec::{corrections, format_gate, newer_settings};
 use crate::spec::{phases, wiring};
 use crate::state::State;
-use crate::state::format::{BASE_FORMAT, FORMAT_4, FORMAT_5, STATE_FORMAT};
+use crate::state::format::{BASE_FORMAT, FORMAT_4, STATE_FORMAT};
 
 static SCHEMAS: LazyLock<BTreeMap<&str, Arc<Value>>> = LazyLock::new(|| {
     let written = kinds::ALL.iter().filter(|kind| kind.name() != program::KIND);
@@ -117,9 +117,7 @@ pub(crate) fn read(
         return Err(vec![expanded.places.diagnostic("services", message, "run `muster upgrade` first")]);
     }
     format_gate::check(&expanded, format)?;
-    if format >= FORMAT_5 {
-        newer_settings::complete(&mut expanded.spec, options.present.filter(|_| !upgrade_members));
-    }
+    newer_settings::complete(&mut expanded.spec, options.present.filter(|_| !upgrade_members), format);
     corrections::complete(&mut expanded.spec, options.present, upgrade_members);
     crate::spec::drills::complete(expanded)
 }
@@ -186,7 +184,7 @@ pub fn with_setting(
             }
         }
     }
-    newer_settings::complete(&mut spec, Some(present));
+    newer_settings::complete(&mut spec, Some(present), crate::state::format::STATE_FORMAT);
     corrections::complete(&mut spec, Some(present), false);
     Ok(Parsed { spec, places })
 }

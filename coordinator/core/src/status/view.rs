@@ -159,6 +159,7 @@ fn host(state: &State, local: &Local, id: &HostId, host: &Host) -> HostView {
         members: u32::try_from(state.members_on(id).count()).unwrap_or(u32::MAX),
         conditions,
         disk: crate::describe::disk_space::host(state, host),
+        former_name: host.former_name.clone(),
     }
 }
 
@@ -355,7 +356,10 @@ fn condition(
         } else {
             "waiting for its host to confirm the removal"
         };
-        return ("retiring", text.to_owned());
+        return (
+            "retiring",
+            if row.in_reserve { "kept until its successor has the data" } else { text }.to_owned(),
+        );
     }
     if let Some(guard) = row.refused().filter(|_| state.hosts.get(&row.host).is_some_and(Host::is_up)) {
         return ("running", format!("not stopped: guard failed: {guard}"));

@@ -13,6 +13,7 @@ mod callers;
 mod capabilities;
 mod catalog;
 mod certificates;
+mod changed_hosts;
 mod claims;
 mod clones;
 mod compat;

@@ -164,6 +164,13 @@ fn a_warning_is_repeated_when_it_becomes_urgent() {
 }
 
 #[test]
+fn a_brief_refusal_of_writes_is_announced() {
+    let mut world = super::restrictions::outgrown();
+    add_receiver(&mut world);
+    assert_eq!(messages(&mut world, 2), ["+DiskFull"]);
+}
+
+#[test]
 fn late_backups_overdue_drills_and_expiring_certificates_are_problems() {
     let (world, ..) = watched();
     let mut view = view::platform(&world.state, &Local { now: world.now, ..Local::default() }).unwrap();

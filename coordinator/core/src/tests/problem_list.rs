@@ -133,6 +133,7 @@ fn of_hosts(check: &str) -> Option<Case> {
         "disk" => with_condition(DISK_FULL),
         "disk-stop" => Case::of(super::disk_space::with_stop()),
         "trial" => with_condition(TRIAL_FAILED),
+        "disk-restored" => Case::of(super::changed_hosts::restored()),
         "host-check" => with_condition("clock"),
         "host-size" => {
             Case::changed(web(), |world| Arc::make_mut(&mut host(world).facts).memory_bytes = 1 << 20)

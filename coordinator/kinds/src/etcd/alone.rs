@@ -1,5 +1,6 @@
 //! Replaces the only member of an etcd that serves a single-member database. Losing its keys loses no data, because no
-//! other member could become the primary, but the database does not start without an etcd.
+//! other member could become the primary, but the database does not start without an etcd. It also creates the first
+//! member after an operator has confirmed the loss of all (`postgres/lock_store.rs`).
 //!
 //! The new member starts empty. Patroni only uses the etcd addresses that it started with, so the database is restarted.
 
@@ -21,8 +22,22 @@ pub fn successor<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a MemberFacts> {
 
 /// Whether only one etcd member is placed, however many slots there are, and at most one database member has had data.
 pub fn is_alone(service: &ServiceFacts<'_>) -> bool {
-    let copies = service.owner_members.iter().filter(|owner| owner.had_data).count();
-    service.members.len() == 1 && copies <= 1
+    service.members.len() == 1 && !has_replicas(service)
+}
+
+fn has_replicas(service: &ServiceFacts<'_>) -> bool {
+    service.owner_members.iter().filter(|owner| owner.had_data).count() > 1
+}
+
+/// The database members that have not confirmed their stop.
+fn running(service: &ServiceFacts<'_>) -> Vec<MemberId> {
+    let running = service.owner_members.iter().filter(|owner| owner.host_up && !owner.stopped);
+    running.map(|owner| owner.member).collect()
+}
+
+/// Whether the new member waits for the database to stop. Safety: a replica that restarted now would become a second primary.
+pub fn awaits_stop(service: &ServiceFacts<'_>) -> bool {
+    successor(service).is_some() && has_replicas(service) && !running(service).is_empty()
 }
 
 /// Allows the replacement if the member is not serving, and the database's hosts are up so that it can be restarted.
@@ -35,7 +50,7 @@ pub fn may_replace(service: &ServiceFacts<'_>, member: MemberId) -> Result<(), R
 }
 
 fn owner_hosts_up(service: &ServiceFacts<'_>) -> Result<(), Reason> {
-    let away = service.owner_members.iter().find(|owner| !owner.host_up);
+    let away = service.owner_members.iter().find(|owner| !owner.host_up && !has_replicas(service));
     away.map_or(Ok(()), |owner| Err(reason::database_host_down(&owner.host_name)))
 }
 
@@ -60,11 +75,10 @@ pub fn proceed(service: &ServiceFacts<'_>) -> ProcedureStep {
     if let Err(why) = owner_hosts_up(service) {
         return ProcedureStep::Failed(why);
     }
-    let ids = |fits: fn(&MemberFacts) -> bool| -> Vec<MemberId> {
-        service.owner_members.iter().filter(|owner| fits(owner)).map(|owner| owner.member).collect()
-    };
     let Some(new) = successor(service) else {
-        return match ids(|owner| !owner.started) {
+        // Several members start in their kind's order, once the operation has ended.
+        let stopped = service.owner_members.iter().filter(|owner| !owner.started && !has_replicas(service));
+        return match Vec::from_iter(stopped.map(|owner| owner.member)) {
             stopped if stopped.is_empty() => ProcedureStep::Done(reason::database_restarted()),
             stopped => ProcedureStep::Start(stopped),
         };
@@ -72,10 +86,10 @@ pub fn proceed(service: &ServiceFacts<'_>) -> ProcedureStep {
     if !new.host_up {
         return ProcedureStep::Failed(parts::why_not_ready(service, new));
     }
-    if !is_synced(new) {
+    if !is_synced(new) && !awaits_stop(service) {
         return ProcedureStep::Wait(parts::why_not_ready(service, new));
     }
-    match ids(|owner| !owner.stopped) {
+    match running(service) {
         running if running.is_empty() => join::record_listed(new),
         running => ProcedureStep::Stop(running),
     }

@@ -177,6 +177,10 @@ impl Kind for Etcd {
 }
 
 impl Lifecycle for Etcd {
+    fn can_rebuild(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
+        service.peers_with_data(member).count() >= parts::majority(service.members.len())
+    }
+
     /// A synced majority proves that the member list is stored, even if an alarm blocks writes.
     fn is_formed(&self, service: &ServiceFacts<'_>) -> bool {
         let synced = service.members.iter().filter(|member| observe::is_synced(member)).count();
@@ -191,7 +195,7 @@ impl Lifecycle for Etcd {
     /// starts once it has been added to that list.
     fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
         let unlisted = |m: &&crate::kind::MemberFacts| m.slot == slot && join::is_unlisted(service, m);
-        let others = alone::successor(service).is_none();
+        let others = alone::successor(service).is_none() || alone::awaits_stop(service);
         if service.formed && others && service.members.iter().any(|m| unlisted(&m)) {
             return Err(reason::not_added(service.name));
         }

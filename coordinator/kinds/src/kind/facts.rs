@@ -62,6 +62,10 @@ pub struct MemberFacts {
     pub shut_out: Option<ShutOut>,
     /// It is an old primary that the other hosts refuse until its agent confirms a restart.
     pub fenced: bool,
+    /// Its host enforces a lease, and the hosts that renew that are up.
+    pub leased: bool,
+    /// Its slot is the last one that was seen as a primary.
+    pub was_primary: bool,
     /// It was the primary, and its host has not returned from a full outage. Until this time, no automatic failover may
     /// discard its writes.
     pub awaited_until: Option<Timestamp>,
@@ -108,4 +112,11 @@ pub struct ServiceFacts<'a> {
     pub hosts_up: usize,
     /// Now, by the leader's clock.
     pub now: Timestamp,
+}
+
+impl ServiceFacts<'_> {
+    /// The other members that have had data, and are not known to have lost it.
+    pub fn peers_with_data(&self, member: MemberId) -> impl Iterator<Item = &MemberFacts> {
+        self.members.iter().filter(move |peer| peer.member != member && peer.had_data && !peer.lost)
+    }
 }

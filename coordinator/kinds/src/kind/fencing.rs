@@ -6,6 +6,7 @@ use muster_model::ids::{HostId, MemberId};
 use muster_model::observed::TaskOutcome;
 use muster_model::plan::{ProbeSpec, Rendered};
 use muster_model::reason::Reason;
+use muster_model::time::Timestamp;
 use muster_state::model::observed::Observed;
 use muster_state::state::command::TaskDraft;
 
@@ -22,6 +23,8 @@ pub struct HostLoss<'a> {
     pub last_seen: BTreeMap<MemberId, &'a Observed>,
     /// The host has a member of another service in one of the service's networks.
     pub has_clients: bool,
+    /// When the host counted as lost, or the present time if it does not yet.
+    pub lost_at: Timestamp,
 }
 
 /// The next step of a promotion.
@@ -48,9 +51,12 @@ pub trait Fencing: Sync {
     /// Whether the role of this primary on the lost host is moved automatically, and has not moved yet.
     fn needs_successor(&self, loss: &HostLoss<'_>, old: &MemberFacts) -> bool;
 
-    /// The members that were last reported as running primaries, and need a successor. Without any, nothing is fenced.
+    /// The members that need a successor, and have a lease or were last reported as running primaries. Without any, nothing
+    /// is fenced.
     fn primaries(&self, loss: &HostLoss<'_>) -> Vec<MemberId> {
-        let lost = loss.service.members.iter().filter(|member| loss.last_seen.contains_key(&member.member));
+        let is_lost =
+            |it: &&MemberFacts| loss.last_seen.contains_key(&it.member) || it.leased && it.host == *loss.host;
+        let lost = loss.service.members.iter().filter(is_lost);
         lost.filter(|member| self.needs_successor(loss, member)).map(|member| member.member).collect()
     }
 
@@ -62,6 +68,16 @@ pub trait Fencing: Sync {
 
     /// Whether the fenced failover of this service waits for [`MemberFacts::awaited_until`], because it can lose writes.
     fn waits_after_outage(&self, _service: &ServiceFacts<'_>) -> bool {
+        false
+    }
+
+    /// Whether a member with this rendering gets a lease. A promotion then waits until the old primary's has expired.
+    fn wants_lease(&self, _rendered: &Rendered) -> bool {
+        false
+    }
+
+    /// Whether an old primary with a lease stays fenced although it has restarted.
+    fn stays_fenced(&self, _service: &ServiceFacts<'_>, _old: &MemberFacts) -> bool {
         false
     }
 

@@ -128,6 +128,11 @@ pub trait Lifecycle: Sync {
         Ok(())
     }
 
+    /// Whether the other members have the data with which a successor of this one is filled, once their hosts are up.
+    fn can_rebuild(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
+        service.peers_with_data(member).next().is_some()
+    }
+
     /// Whether an operator's confirmation that the member's data is permanently lost overrides a [`Self::may_replace`]
     /// that waits for other lost members.
     fn replaced_on_confirmation(&self, _service: &ServiceFacts<'_>, _member: MemberId) -> bool {

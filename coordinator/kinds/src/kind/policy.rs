@@ -49,6 +49,8 @@ pub struct Policy {
     pub independent_members: bool,
     /// A member that is being replaced keeps running until its replacement is ready, if another host has capacity.
     pub adds_before_removing: bool,
+    /// A member that is replaced because its host is down can take its slot again, until its successor has the data.
+    pub reserves_lost_members: bool,
     /// This child service is also rendered with those members of its owner that are being replaced.
     pub follows_outgoing: bool,
     /// Members store data on whichever peers they reach, so a replaced member that returns could write to peers that
@@ -91,6 +93,7 @@ impl Policy {
         marks_newcomers: false,
         independent_members: false,
         adds_before_removing: false,
+        reserves_lost_members: false,
         follows_outgoing: false,
         fences_lost_members: false,
         sidecar: false,

@@ -110,6 +110,7 @@ impl Kind for Mariadb {
         Policy {
             release_line: Some(LINE),
             tls: Settings::of(spec).tls,
+            reserves_lost_members: true,
             adds_before_removing: Settings::of(spec).mode == Mode::Ha,
             ..Policy::DEFAULT
         }

@@ -12,6 +12,7 @@ mod defaults_1;
 mod extensions;
 mod fencing;
 mod front;
+mod lock_store;
 mod logical;
 mod logical_state;
 mod lower;
@@ -126,6 +127,7 @@ impl Kind for Postgres {
             release_line: Some(LINE),
             tls: Settings::of(spec).tls,
             marks_newcomers: Settings::of(spec).holds_newcomers(),
+            reserves_lost_members: true,
             file_revision: 1,
             ..Policy::DEFAULT
         }
@@ -305,6 +307,7 @@ impl Lifecycle for Postgres {
     }
 
     fn may_start(&self, service: &ServiceFacts<'_>, slot: u32) -> Result<(), Reason> {
+        lock_store::may_start(service, slot)?;
         decide::may_start(service, slot)
     }
 
@@ -441,7 +444,7 @@ impl Procedures for Postgres {
     fn due(&self, service: &ServiceFacts<'_>) -> Option<Procedure> {
         let settings = Settings::of(service.spec);
         let orphaned = (settings.mode == Mode::Ha).then(|| takeover::due(service)).flatten();
-        let stuck = orphaned.or_else(|| reclone::due(service, settings));
+        let stuck = lock_store::due(service).or(orphaned).or_else(|| reclone::due(service, settings));
         stuck
             .or_else(|| lower::due(service))
             .or_else(|| declared::due(service))
@@ -457,6 +460,7 @@ impl Procedures for Postgres {
         match procedure.name.as_str() {
             reclone::RECLONE => reclone::proceed(service, procedure, answers),
             takeover::TAKEOVER => takeover::proceed(service, answers),
+            lock_store::NAME => lock_store::proceed(service, answers),
             declared::DECLARE => declared::proceed(service, procedure, answers),
             lower::LOWER => lower::proceed(service, procedure, answers),
             _ => apart::proceed(service, answers),
@@ -465,7 +469,7 @@ impl Procedures for Postgres {
 
     /// These resume when a member with every acknowledged write returns, or when the spec is corrected.
     fn resumes_automatically(&self, _service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
-        [takeover::TAKEOVER, declared::DECLARE].contains(&procedure.name.as_str())
+        [takeover::TAKEOVER, lock_store::NAME, declared::DECLARE].contains(&procedure.name.as_str())
     }
 }
 

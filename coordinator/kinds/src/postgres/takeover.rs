@@ -72,17 +72,11 @@ pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) ->
     let Some(loss) = survivors(service) else {
         return ProcedureStep::Done(reason::member_returned());
     };
-    if let Some(unasked) = loss.left.iter().find(|member| wal_position(member, answers).is_none()) {
-        let what = TaskKind::Act { act: Act::Http(parts::http("GET", REST_PORT, "/patroni")) };
-        let status = reason::reading_wal_position(service.name, unasked.slot);
-        return match count(answers, POSITION) < TRIES_MAX * loss.left.len() {
-            true => task(POSITION, status, unasked, None, what, QUERY_MS),
-            false => ProcedureStep::Failed(reason::wal_position_unknown(service.name, unasked.slot)),
-        };
-    }
-    let best =
-        loss.left.iter().max_by_key(|member| (wal_position(member, answers), std::cmp::Reverse(member.slot)));
-    let Some(best) = best else { return ProcedureStep::Done(reason::no_replica_left()) };
+    let best = match most_advanced(service, &loss.left, answers) {
+        Ok(Some(best)) => best,
+        Ok(None) => return ProcedureStep::Done(reason::no_replica_left()),
+        Err(step) => return *step,
+    };
     let question = question(service, best, &loss);
     if !question.is_answered(answers) {
         return question;
@@ -93,6 +87,29 @@ pub fn proceed(service: &ServiceFacts<'_>, answers: &[(String, TaskOutcome)]) ->
         return ProcedureStep::stuck(service, best.slot, reason);
     }
     promote(service, best)
+}
+
+/// The replica with the most WAL.
+///
+/// # Errors
+/// The step to take first, while a position is unknown.
+pub fn most_advanced<'a>(
+    service: &ServiceFacts<'_>,
+    replicas: &[&'a MemberFacts],
+    answers: &[(String, TaskOutcome)],
+) -> Result<Option<&'a MemberFacts>, Box<ProcedureStep>> {
+    if let Some(unasked) = replicas.iter().find(|member| wal_position(member, answers).is_none()) {
+        let what = TaskKind::Act { act: Act::Http(parts::http("GET", REST_PORT, "/patroni")) };
+        let status = reason::reading_wal_position(service.name, unasked.slot);
+        return Err(Box::new(match count(answers, POSITION) < TRIES_MAX * replicas.len() {
+            true => task(POSITION, status, unasked, None, what, QUERY_MS),
+            false => ProcedureStep::Failed(reason::wal_position_unknown(service.name, unasked.slot)),
+        }));
+    }
+    Ok(replicas
+        .iter()
+        .copied()
+        .max_by_key(|member| (wal_position(member, answers), std::cmp::Reverse(member.slot))))
 }
 
 fn count(answers: &[(String, TaskOutcome)], label: &str) -> usize {

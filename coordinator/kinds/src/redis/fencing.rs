@@ -3,13 +3,13 @@
 
 use muster_model::ids::MemberId;
 use muster_model::observed::TaskOutcome;
-use muster_model::plan::OUTAGE_WAIT;
+use muster_model::plan::{OUTAGE_WAIT, Rendered};
 use muster_model::reason::Reason;
 use muster_model::time::Millis;
 
 use super::defaults_1;
 use super::settings::{Mode, Settings};
-use super::{Redis, forced_election, reason, replicas, term};
+use super::{Redis, forced_election, lease, reason, replicas, term};
 use crate::kind::{Fencing, HostLoss, MemberFacts, Promotion, ServiceFacts, growth, parts};
 
 /// For how long after its host went down a primary's last report shows which replicas are in sync. A primary can outlive its
@@ -39,7 +39,7 @@ impl Fencing for Redis {
             if old.awaited_until.is_some_and(|until| service.now < until) {
                 return Err(reason::awaited_after_outage(&parts::title(service, old)));
             }
-            if !has_valid_report(service, old) {
+            if !old.leased && !has_valid_report(service, old) {
                 return Err(reason::last_report_outdated(&parts::title(service, old)));
             }
             match settings.mode {
@@ -53,6 +53,14 @@ impl Fencing for Redis {
     fn waits_after_outage(&self, service: &ServiceFacts<'_>) -> bool {
         let settings = Settings::of(service.spec);
         settings.mode == Mode::Cluster || settings.is_automatic()
+    }
+
+    fn wants_lease(&self, rendered: &Rendered) -> bool {
+        lease::is_leased(rendered)
+    }
+
+    fn stays_fenced(&self, service: &ServiceFacts<'_>, old: &MemberFacts) -> bool {
+        lease::may_resume(service, old)
     }
 
     /// Replication is asynchronous, so only the fence keeps a client from the old primary.
@@ -90,9 +98,9 @@ fn is_current_primary(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool 
 
 fn check_replicated(loss: &HostLoss<'_>, settings: &Settings, old: &MemberFacts) -> Result<(), Reason> {
     let service = loss.service;
-    // Safety: no fence separates a primary from the clients on its own host. Only `min_replicas` stops their writes, and a
-    // primary that awaits an update may not have that setting yet.
-    let stops_alone = settings.min_replicas > 0 && old.current;
+    // Safety: no fence separates a primary from the clients on its own host. Without a lease only `min_replicas` stops their
+    // writes, and a primary that awaits an update may not have that setting yet.
+    let stops_alone = old.leased || settings.min_replicas > 0 && old.current;
     if (loss.has_clients || settings.publish.is_some()) && !stops_alone {
         return Err(reason::clients_beside_primary(&parts::title(service, old)));
     }
@@ -102,9 +110,10 @@ fn check_replicated(loss: &HostLoss<'_>, settings: &Settings, old: &MemberFacts)
     }
     let was_synced = |replica: &MemberFacts| {
         let address = term::address(replica, settings);
-        term::follows(replica) == Some(term::address(old, settings))
-            && term::is_recent(service, replica)
-            && loss.last_seen.get(&old.member).is_some_and(|last| replicas::confirms(last, address))
+        let was_confirmed = term::follows(replica) == Some(term::address(old, settings))
+            && loss.last_seen.get(&old.member).is_some_and(|last| replicas::confirms(last, address));
+        term::is_recent(service, replica)
+            && if old.leased { lease::was_synced(loss, settings, old, replica) } else { was_confirmed }
     };
     if !others().any(was_synced) {
         return Err(reason::no_synced_replica(&reason::slot_name(service, old.slot)));

@@ -31,8 +31,14 @@ pub(super) fn lose<T>(
         seen.facts.insert("confirmed".to_owned(), synced.to_owned());
     }
     let last_seen = last.iter().map(|(id, seen)| (*id, seen)).collect();
-    let mut loss =
-        HostLoss { service: &after, platform_id: "test", host: &host, last_seen, has_clients: false };
+    let mut loss = HostLoss {
+        service: &after,
+        platform_id: "test",
+        host: &host,
+        last_seen,
+        has_clients: false,
+        lost_at: after.now,
+    };
     let primaries = Redis.primaries(&loss);
     read(&mut loss, &primaries)
 }

@@ -168,13 +168,16 @@ fn demote(service: &ServiceFacts<'_>, settings: &Settings, leader: Option<&Membe
     Some(Need::task("depose", format!("{stale} no longer leads"), reason::demoting(&stale), task))
 }
 
+/// Whether the member's data names it as the primary of an earlier term.
+pub fn was_primary(member: &MemberFacts, recorded: Term) -> bool {
+    term::reported(member).is_some_and(|term| term.member == member.member && term.epoch < recorded.epoch)
+}
+
 /// A former primary that restarted before its successor was promoted. Its start script would resume the old term once all other
 /// members have restarted too. After an automatic failover, no operator keeps its host off until then.
 fn detach(service: &ServiceFacts<'_>, settings: &Settings, recorded: Term) -> Option<Need> {
     let may_resume = |m: &&MemberFacts| {
-        let was_primary = term::reported(m)
-            .is_some_and(|reported| reported.member == m.member && reported.epoch < recorded.epoch);
-        was_primary && m.member != recorded.member && term::follows(m) == Some(NO_PRIMARY)
+        was_primary(m, recorded) && m.member != recorded.member && term::follows(m) == Some(NO_PRIMARY)
     };
     let old = service.members.iter().find(may_resume).filter(|_| settings.is_automatic())?;
     let name = title(service, old);

@@ -14,6 +14,7 @@ mod forced_election_tests;
 pub(super) mod front;
 mod grow;
 mod guard;
+mod lease;
 mod live;
 mod master;
 mod metrics;
@@ -127,7 +128,14 @@ impl Kind for Redis {
     }
 
     fn policy(&self, spec: &ServiceSpec) -> Policy {
-        Policy { release_line: Some(LINE), tls: Settings::of(spec).tls, ..Policy::DEFAULT }
+        let Settings { tls, mode, .. } = *Settings::of(spec);
+        // The other nodes of a cluster forget a replaced one.
+        Policy {
+            release_line: Some(LINE),
+            tls,
+            reserves_lost_members: mode == Mode::Replicated,
+            ..Policy::DEFAULT
+        }
     }
 
     fn children(&self, name: &Name, spec: &ServiceSpec) -> Vec<Child> {
@@ -171,7 +179,7 @@ impl Kind for Redis {
         if defaults_1::lacks_aof_repair(Settings::of(spec).defaults) {
             &[render::AOF_REPLAY]
         } else {
-            &[render::AOF_REPAIR, render::AOF_REPLAY]
+            &[render::AOF_REPAIR, render::AOF_REPLAY, lease::CORRECTION]
         }
     }
 
@@ -236,7 +244,22 @@ impl Kind for Redis {
     }
 }
 
+/// Whether this is a replicated Redis that does not set `failover`, and could fail over automatically.
+#[must_use]
+pub fn lacks_automatic_failover(spec: &ServiceSpec) -> bool {
+    spec.kind.as_str() == "redis"
+        && !spec.settings.contains_key("failover")
+        && Settings::of(spec).allows_automatic()
+}
+
 impl Lifecycle for Redis {
+    fn can_rebuild(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
+        let is_cluster = Settings::of(service.spec).mode == Mode::Cluster;
+        let shard = |it: &crate::kind::MemberFacts| is_cluster.then(|| cluster::shard_of(it.slot));
+        let own = service.members.iter().find(|it| it.member == member).and_then(shard);
+        service.peers_with_data(member).any(|peer| shard(peer) == own)
+    }
+
     fn settings_check(&self) -> Option<&'static dyn SettingsCheck> {
         Some(&check::Check)
     }

@@ -293,6 +293,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
         parts::file(TLS_CONFIG, tls_config(settings.tls), 0o444, again),
         parts::file("/muster/tls.sh", script(TLS), 0o444, OnChange::None),
     ];
+    files.extend(super::lease::file(settings));
     if settings.tls != Tls::None {
         files.push(tls::file(context.service, TLS_ACTION));
     }

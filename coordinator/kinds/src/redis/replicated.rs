@@ -190,19 +190,12 @@ fn blocks_failover(service: &ServiceFacts<'_>, settings: &Settings, master: &Mem
 
 /// What `muster plan` says about the failover.
 pub fn remark(name: &Name, settings: &Settings) -> String {
-    let failover = match (settings.is_automatic(), settings.min_replicas) {
-        (false, _) => {
-            "failover waits until the old primary's agent confirms that it has stopped, or you confirm that it is powered off, \
-             because an unreachable host may still accept writes; see `failover: automatic`"
-        }
-        (true, 0) => {
-            "failover is automatic once the other hosts have fenced the primary's host, unless a client runs on that host; it needs \
-             a majority of the coordinators, and every replica must respond"
-        }
-        (true, _) => {
-            "failover is automatic once the other hosts have fenced the primary's host; it needs a majority of the coordinators, \
-             and every replica must respond"
-        }
+    let failover = if settings.is_automatic() {
+        "failover is automatic once the other hosts have fenced the primary's host; it needs a majority of the coordinators, \
+         and every replica must respond"
+    } else {
+        "failover waits until the old primary's agent confirms that it has stopped, or you confirm that it is powered off, \
+         because an unreachable host may still accept writes; see `failover: automatic`"
     };
     format!("{name}: one primary, {} replicas; {failover}", settings.replicas)
 }
@@ -232,7 +225,7 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
         if let Some(cause) = cause {
             stop(&master.host, &why(&cause), false);
             result.needs_confirmation.insert(master.host.clone());
-        } else if settings.min_replicas == 0 {
+        } else if settings.min_replicas == 0 && !master.leased {
             result
                 .needs_confirmation_with_clients
                 .insert(master.host.clone(), why(" and a client, and `min_replicas` is 0"));
@@ -254,7 +247,7 @@ pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Surviva
      most those since its replication link was last up (`min_replicas` limits that to 5 s); and the last second of writes if the \
      primary's host loses power and the same member becomes the primary again"
         .clone_into(&mut result.may_lose);
-    if settings.is_automatic() {
+    if settings.is_automatic() && !master.is_some_and(|it| it.leased) {
         result.may_lose.push_str(match settings.min_replicas {
             0 => "; and all that a partitioned primary accepts from processes on its own host that Muster does not run",
             _ => "; and what a partitioned primary accepts from clients on its own host, for up to 7 s",

@@ -272,6 +272,13 @@ impl Settings {
         self.mode == Mode::Replicated && self.failover == FailoverPolicy::Automatic
     }
 
+    /// Whether `failover: automatic` would be accepted.
+    pub fn allows_automatic(&self) -> bool {
+        self.mode == Mode::Replicated
+            && !defaults_1::lacks_replica_report(self.defaults)
+            && self.min_replicas < self.replicas
+    }
+
     /// Refuses `failover: automatic` where no failover could succeed.
     fn check_failover(&self, fields: &mut Fields<'_>) {
         if !self.is_automatic() {
@@ -285,12 +292,6 @@ impl Settings {
                 "failover",
                 "after a failover, the new primary would have fewer replicas than `min_replicas` and reject writes",
                 "add a replica, or lower `min_replicas`",
-            );
-        } else if self.publish.is_some() && self.min_replicas == 0 {
-            fields.problem(
-                "failover",
-                "a partitioned primary would keep accepting writes through the published port",
-                "set `min_replicas: 1` with at least 2 `replicas`, or remove `publish`",
             );
         }
     }

@@ -209,6 +209,8 @@ pub(super) fn node(slot: u32, host: u32, of: Result<u32, u32>) -> MemberFacts {
         create_error: String::new(),
         shut_out: None,
         fenced: false,
+        leased: false,
+        was_primary: false,
         awaited_until: None,
     }
 }

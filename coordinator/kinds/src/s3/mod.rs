@@ -227,6 +227,10 @@ impl Kind for S3 {
 }
 
 impl Lifecycle for S3 {
+    fn can_rebuild(&self, service: &ServiceFacts<'_>, member: MemberId) -> bool {
+        service.peers_with_data(member).count() >= parts::majority(service.members.len())
+    }
+
     fn has_accounts(&self, service: &ServiceFacts<'_>) -> bool {
         service.formed && declare::due(service, Settings::of(service.spec)).is_none()
     }

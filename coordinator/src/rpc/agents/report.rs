@@ -73,6 +73,11 @@ fn limit_kept_data(report: &mut Report, state: &State) {
     use muster_model::plan::{KEPT_VOLUMES_MAX, QUARANTINED_MAX};
     let is_stored = state.format >= FORMAT_5;
     report.facts.quarantine.truncate(QUARANTINED_MAX);
+    report
+        .facts
+        .restored
+        .take_if(|it| state.format < FORMAT_6 || it.held.len() + it.started.len() > ADDRESSES_MAX);
+    report.facts.unverified &= state.format >= FORMAT_6;
     report.facts.unmounted.truncate(if is_stored { QUARANTINED_MAX } else { 0 });
     for found in &mut report.facts.quarantine {
         found.volumes.truncate(if is_stored { KEPT_VOLUMES_MAX } else { 0 });

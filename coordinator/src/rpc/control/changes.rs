@@ -181,11 +181,18 @@ impl Controls {
             return Ok(Response::new(pb::Changed { index: reply.index.0 }));
         }
         let (id, _) = host_of(&state, "host", &request.host)?;
-        if let Some(why) = host_removal::refusal(&state, id) {
-            return Err(errors::refused_as("host-not-empty", why));
-        }
-        self.release_per_host(id).await?;
-        let what = CommandKind::RemoveHost { host: id.clone() };
+        let what = if request.give_up {
+            if let Some(why) = host_removal::replacement_refusal(&state, id) {
+                return Err(errors::refused_as("host-not-lost", why));
+            }
+            CommandKind::GiveUpHost { host: id.clone() }
+        } else {
+            if let Some(why) = host_removal::refusal(&state, id) {
+                return Err(errors::refused_as("host-not-empty", why));
+            }
+            self.release_per_host(id).await?;
+            CommandKind::RemoveHost { host: id.clone() }
+        };
         let reply = self.propose(actor, request.caller, what).await?;
         Ok(Response::new(pb::Changed { index: reply.index.0 }))
     }

@@ -119,6 +119,14 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::UseOriginal { member, standby } => {
             volume_copy::use_original(state, name, *member, *standby, meta)
         }
+        Act::AcceptRestore { member, mark } => {
+            change(state, name, *member, meta, &reason::member_accepts_restore(), |row| {
+                (row.accepts_restore, row.told) = (Some(*mark), None);
+            })
+        }
+        Act::RetireToReserve { member, why } => super::reserve::begin(state, name, *member, why, meta),
+        Act::EndReserve { member, returns } => super::reserve::end(state, name, *member, *returns, meta),
+        Act::Lease { member: id, lease } => member(state, name, *id).map(|row| row.lease.clone_from(lease)),
         Act::Entry(entry) => super::entry::set(state, name, entry, meta),
         Act::GoBack => revisions::roll_back(state, name, None, Scope::default(), meta),
         Act::GoBackTo { revision } => {
@@ -340,7 +348,7 @@ fn adopt(state: &mut State, name: &Name, id: MemberId, meta: LogMeta) -> Result<
     Ok(())
 }
 
-fn retire(
+pub(super) fn retire(
     state: &mut State,
     name: &Name,
     id: MemberId,

@@ -5,6 +5,7 @@ use muster_model::observed::TaskOutcome;
 use muster_model::reason::Reason;
 
 use super::{Refusal, event, operation, touch_services_on, unknown};
+use crate::model::observed::Observed;
 use crate::state::command::LogMeta;
 use crate::state::format::FORMAT_4;
 use crate::state::{Fence, FenceChange, FenceStage, FenceTimes, Silence, State};
@@ -58,8 +59,8 @@ pub fn change(
     let host_name = state.host_name(host);
     let note = match change {
         FenceChange::Isolate { members, primaries } => {
-            let seen = |id: &MemberId| Some((*id, state.members.get(id)?.last_primary.as_deref()?.clone()));
-            let primaries = primaries.iter().filter_map(seen).collect();
+            let primaries =
+                primaries.iter().filter_map(|id| Some((*id, isolate(state, *id, meta)?))).collect();
             fence =
                 Fence { members: members.clone(), primaries, ..Fence::empty(FenceStage::Isolating, meta.at) };
             Some(started(&host_name))
@@ -94,6 +95,17 @@ pub fn change(
         service.fences.insert(host.clone(), fence);
     }
     Ok(())
+}
+
+/// Returns the last observation of an old primary. One with a lease needs none, and its lease is revoked: no earlier
+/// report of an expiry may count for that.
+fn isolate(state: &mut State, id: MemberId, meta: LogMeta) -> Option<Observed> {
+    let member = state.members.get_mut(id)?;
+    let last = member.last_primary.as_deref().cloned();
+    let Some(lease) = &mut member.lease else { return last };
+    lease.epoch = meta.index.0;
+    lease.expired.clear();
+    Some(last.unwrap_or_default())
 }
 
 /// Whether this is a member of a database's etcd. A completed promotion does not depend on fencing it (ADR 47), and its

@@ -55,6 +55,7 @@ pub fn register(state: &mut State, new: &HostRegistration, meta: LogMeta) -> Res
         outage_accepted: false,
         resting: false,
         shutdown: None,
+        former_name: None,
         facts: Arc::default(),
         engine: (false, meta.at),
         conditions: Vec::new(),
@@ -208,6 +209,10 @@ pub fn facts(
     let name = host.name.to_string();
     super::kept::forget_purged(state, id);
     super::kept::announce_image_volumes(state, &name, &earlier.quarantine, &facts.quarantine, meta);
+    let earlier_mark = earlier.restored.as_ref().map(|it| it.mark);
+    if let Some(restored) = facts.restored.as_ref().filter(|it| Some(it.mark) != earlier_mark) {
+        event(state, meta, &name, &reason::disk_restored(restored.noticed.since(restored.as_of)));
+    }
     if was.0 != engine.0 {
         let text = if engine.0 { reason::docker_responding() } else { reason::docker_stopped_responding() };
         event(state, meta, &name, &text);
@@ -314,6 +319,32 @@ fn set_resting(state: &mut State, id: &HostId, resting: bool, meta: LogMeta) {
         (member.told, member.unguarded) = (None, false);
     }
     touch_services_on(state, id, meta.index);
+}
+
+/// Revokes the keys of a lost host, and renames it, so that a successor can join under its name.
+pub fn give_up(state: &mut State, id: &HostId, meta: LogMeta) -> Result<(), Refusal> {
+    let host = state.hosts.get(id).ok_or_else(|| unknown("host", id))?;
+    if host.former_name.is_some() {
+        return Ok(());
+    }
+    let former = host.name.clone();
+    if host.receives_plans() {
+        return Err(unfit(&refusals::host_not_lost(&former)));
+    }
+    let names =
+        [format!("{former}-lost"), format!("lost-{id}")].into_iter().filter_map(|it| Name::new(it).ok());
+    let name = { names }.find(|name| state.host_named(name).is_none()).ok_or_else(|| unknown("host", id))?;
+    for serial in key_holders::of_host(state, id).unwrap_or_default() {
+        super::security::revoke(state, &serial, "its host was replaced", meta)?;
+    }
+    scheduling(state, id, Scheduling::Cordoned, false, meta)?;
+    event(state, meta, former.as_str(), &reason::host_given_up(&name));
+    if let Some(host) = state.hosts.get_mut(id) {
+        (host.name, host.former_name, host.awaited_since, host.version) =
+            (name, Some(former), None, meta.index);
+    }
+    touch_services_on(state, id, meta.index);
+    Ok(())
 }
 
 /// Removes a host and revokes its keys, so that its agent cannot return. Departing members whose stop the agent never

@@ -28,12 +28,14 @@ mod platform_backup;
 mod primaries;
 mod reason;
 mod refusals;
+mod reserve;
 mod revisions;
 mod route_secrets;
 mod security;
 mod statements;
 mod summary;
 mod swap;
+mod time;
 mod traffic;
 mod upgrade;
 mod volume_copy;
@@ -124,6 +126,8 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::HostShutdown { host, boot, change } => host::shutdown(state, host, boot, *change, meta)?,
         Kind::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
         Kind::RemoveHost { host } => host::remove(state, host, meta)?,
+        Kind::GiveUpHost { host } => host::give_up(state, host, meta)?,
+        Kind::CorrectTime { to } => time::correct(state, *to, meta),
         Kind::ApplySpec { spec, yaml, at } => platform::apply_spec(state, spec, yaml, *at, meta)?,
         Kind::ApplyPinnedSpec { spec, yaml, at, pins } => apply_pinned(state, (spec, yaml, *at), pins, meta)?,
         Kind::PinImage { service, revision, replaces, pin } => {

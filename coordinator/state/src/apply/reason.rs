@@ -17,6 +17,10 @@ pub const MEMBER_CHANGED: &str = "member-changed";
 pub const MEMBER_READY: &str = "member-became-ready";
 
 muster_model::reasons! {
+    "disk-restored" fn disk_restored(age: muster_model::time::Millis) => "has returned with its disk as it was {age} ago";
+    "member-accepts-restore" fn member_accepts_restore() => "starts on the older data of the restored disk";
+    "host-given-up" fn host_given_up(name: &muster_model::ids::Name) => "was given up, and is named {name} until it is removed";
+    "time-corrected" fn time_corrected(ahead: muster_model::time::Millis) => "its time was {ahead} ahead of the coordinators' clocks, and was set back";
     "mass-failure-hold-released" fn mass_failure_hold_released() => "an operator released the hold on automatic repairs";
     "coordinator-removed" fn coordinator_removed(name: &Name, node: u64) =>
         "coordinator {name} ({node}) was removed";

@@ -6,6 +6,7 @@ use ipnet::Ipv4Net;
 use muster_model::ids::{HostId, MemberId, Name, OperationId, Slot};
 
 muster_model::reasons! {
+    "host-not-lost" fn host_not_lost(host: &muster_model::ids::Name) => "host {host} is running";
     "secret-version-conflict" fn secret_version_conflict(secret: &str, present: u64, expected: u64) =>
         "secret `{secret}` is at version {present}, not {expected}";
     "secret-limit-exceeded" fn secret_limit_exceeded(secret: &str) =>

@@ -26,6 +26,8 @@ pub fn of(what: &Kind) -> String {
             format!("adopt service {}, which was found with {} members", found.service, found.members.len())
         }
         Kind::RemoveHost { host } => format!("removal of host {host}"),
+        Kind::GiveUpHost { host } => format!("host {host} is given up for a successor"),
+        Kind::CorrectTime { .. } => "correction of the time".to_owned(),
         Kind::SetScheduling { host, scheduling, outage } => {
             let outage = if *outage { ", an outage is accepted" } else { "" };
             format!("scheduling of host {host}: {scheduling:?}{outage}")

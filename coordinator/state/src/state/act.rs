@@ -153,6 +153,22 @@ pub enum Act {
         /// The retired standby.
         standby: MemberId,
     },
+    /// The member may start on the data of its host's restored disk. Only in state format 6.
+    AcceptRestore {
+        member: MemberId,
+        /// See [`muster_model::observed::RestoredDisk::mark`].
+        mark: u64,
+    },
+    /// Like [`Self::Retire`], and sets [`super::Member::in_reserve`]. Only in state format 6.
+    RetireToReserve { member: MemberId, why: String },
+    /// Ends the reserve. Only in state format 6.
+    EndReserve {
+        member: MemberId,
+        /// The member takes its slot again, which must be empty.
+        returns: bool,
+    },
+    /// Sets or ends a database member's lease. Only in state format 6.
+    Lease { member: MemberId, lease: Option<Box<super::CopyLease>> },
     /// Sets the entry point of a gateway.
     Entry(Arc<super::Entry>),
     /// The cluster was formed.

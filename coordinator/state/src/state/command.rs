@@ -166,6 +166,10 @@ pub enum CommandKind {
     },
     /// Removes a host permanently. It must be empty, or be down and have no active members.
     RemoveHost { host: HostId },
+    /// Revokes a lost host and frees its name. It keeps its members until they are replaced. Only in state format 6.
+    GiveUpHost { host: HostId },
+    /// Sets the platform's time back, after a leader's clock was ahead. Only in state format 6.
+    CorrectTime { to: Timestamp },
     /// Makes a spec the desired state. It was validated before it was proposed, and is not validated again.
     ApplySpec {
         spec: Arc<PlatformSpec>,

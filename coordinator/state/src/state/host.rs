@@ -113,6 +113,9 @@ pub struct Host {
     /// An operator's change of `scheduling` ends it. Only in state format 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shutdown: Option<Shutdown>,
+    /// Its name before an operator gave it up for a successor. Only in state format 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_name: Option<Name>,
     /// Written by reports.
     pub facts: Arc<HostFacts>,
     /// Whether Docker responds, and when that last changed.

@@ -188,6 +188,16 @@ pub struct Member {
     /// It was placed beside another member of its service. Only in state format 6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub crowded: bool,
+    /// See [`muster_model::plan::MemberPlan::accepts_restore`]. Only in state format 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accepts_restore: Option<u64>,
+    /// The lease of a database member, which is revoked while it is fenced. Only in state format 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<Box<super::CopyLease>>,
+    /// It was retired because its host is down, but stays in that host's plan, stopped, until its successor has the data. Only
+    /// in state format 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_reserve: bool,
 }
 
 impl Member {
@@ -224,6 +234,9 @@ impl Member {
             told: None,
             placed_at: at,
             crowded: false,
+            accepts_restore: None,
+            lease: None,
+            in_reserve: false,
         }
     }
 

@@ -110,8 +110,11 @@ pub struct State {
     pub format: u32,
     /// Last applied entry.
     pub index: LogIndex,
-    /// Time of the last applied entry; never goes back.
+    /// Time of the last applied entry. Only a correction sets it back.
     pub at: Timestamp,
+    /// The entry with the last correction of the time. Only in state format 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_corrected: Option<LogIndex>,
     /// Absent before `init`.
     pub platform: Option<Platform>,
     /// Hosts by identity.

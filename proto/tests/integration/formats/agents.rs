@@ -52,15 +52,13 @@ fn coordinator_messages() -> [to_agent::Message; 8] {
     [
         to_agent::Message::Welcome(Welcome { protocol: 1, beat_every_ms: 1_000 }),
         to_agent::Message::Ack(Ack {
-            fenced: Vec::new(),
-            protected_images: None,
-            preparing_shutdown: false,
             sequence: 5,
             coordinators: vec!["10.0.0.1:7400".into(), "10.0.0.2:7400".into()],
             down: vec![down],
             quiet: true,
             ca: "0123".into(),
             images: vec!["muster/postgres:17".into()],
+            ..Ack::default()
         }),
         // Only one secret, because a map has no stable encoding order.
         to_agent::Message::Plan(PlanUpdate {

@@ -103,7 +103,7 @@ fn hosts() -> Vec<Example> {
             accept_outage: true,
         }),
         Example::of(Changed { index: 1_234 }),
-        Example::of(RemoveHostRequest { caller: caller(), host: "host-1".into() }),
+        Example::of(RemoveHostRequest { caller: caller(), host: "host-1".into(), give_up: false }),
         Example::of(SettleHostRequest { caller: caller(), host: "host-1".into() }),
         Example::of(ReleaseBrakeRequest { caller: caller() }),
     ]

@@ -33,6 +33,7 @@ pub fn first() -> Vec<Example> {
             run: "5f3c".into(),
             ca: "0123".into(),
             findings: None,
+            clock_ms: 0,
         }),
         // Only one label, because a map has no stable encoding order.
         Example::of(JoinRequest {

@@ -3,6 +3,7 @@
 mod activity;
 mod agents;
 mod builds;
+mod changed_hosts;
 mod commands;
 mod control;
 mod deploys;
@@ -45,10 +46,11 @@ struct StoredMessage {
 
 /// The examples of each package, oldest format first. A later format has only the messages that changed. In the examples of
 /// earlier formats, new fields have their defaults.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 15] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 16] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("builds", vec![builds::first()]),
+        ("changed-hosts", vec![changed_hosts::first()]),
         ("control", vec![control::first(), control::second(), control::third()]),
         ("deploys", vec![deploys::first(), deploys::second()]),
         ("identity", vec![identity::first(), identity::second()]),

@@ -27,6 +27,7 @@ pub(super) const TABLES: &[Table] = &[
     Table { scenarios: &[s::real_kernel::SITE], prepare: s::real_kernel::prepare },
     Table { scenarios: &[s::real_kernel::ENGINES], prepare: s::real_kernel::engines::prepare },
     Table { scenarios: s::partial_failures::SCENARIOS, prepare: s::partial_failures::site::prepare },
+    Table { scenarios: s::hosts::restored::SCENARIOS, prepare: s::partial_failures::site::prepare },
     Table { scenarios: s::waiting::SCENARIOS, prepare: s::install::provision::prepare },
     Table { scenarios: s::all_engines::singles::SCENARIOS, prepare: s::all_engines::singles::prepare },
     Table { scenarios: s::all_engines::platform::SCENARIOS, prepare: s::all_engines::platform::prepare },

@@ -120,7 +120,8 @@ pub fn reach(a: &FakeHost, b: &FakeHost, now: u64) -> bool {
 /// Members of this service on these hosts reach each other, and no fence is between them.
 #[must_use]
 pub fn links(a: &FakeHost, b: &FakeHost, service: &str, now: u64) -> bool {
-    a.number == b.number || (reach(a, b, now) && !a.refuses(b, service) && !b.refuses(a, service))
+    let passes = |from: &FakeHost, to| !from.refuses(to, service) && !from.cuts_off(service, now);
+    a.number == b.number || (reach(a, b, now) && passes(a, b) && passes(b, a))
 }
 
 /// The serving members of a service, each with its host's index.

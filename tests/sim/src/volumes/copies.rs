@@ -30,7 +30,9 @@ pub struct Copies {
 }
 
 impl Copies {
-    pub(super) fn new(is_guarded: bool) -> Self {
+    /// Without `is_guarded`, leases never expire.
+    #[must_use]
+    pub fn new(is_guarded: bool) -> Self {
         Self { is_unguarded: !is_guarded, seals: Some(BTreeMap::new()), ..Self::default() }
     }
 
@@ -63,8 +65,16 @@ fn reachable(world: &World, at: usize, to: Ipv4Addr) -> Option<usize> {
     world.hosts.iter().position(|peer| address(peer) == Some(to) && reach(&world.hosts[at], peer, world.now))
 }
 
-/// One step of a host that has power.
-pub(super) fn tick(world: &mut World, at: usize) -> Option<()> {
+/// One step of each host that has power.
+pub fn tick_all(world: &mut World) {
+    for at in 0..world.hosts.len() {
+        if world.hosts[at].awake(world.now) {
+            tick(world, at);
+        }
+    }
+}
+
+fn tick(world: &mut World, at: usize) -> Option<()> {
     let (now, host) = (world.now, &mut world.hosts[at]);
     let (plan, mut own, clock) = (host.agent.ledger.plan.clone()?, host.copies.take()?, host.stamp(now));
     if own.run != (host.boots, host.cuts) {
@@ -138,7 +148,8 @@ fn receive(host: &mut FakeHost, own: &mut Copies, plan: &HostPlan) {
 /// `None` if the receiver cannot take the volume.
 fn send(world: &mut World, at: usize, own: &mut Copies, id: MemberId, order: &SendOrder) -> Option<()> {
     let (now, host, to) = (world.now, &world.hosts[at], reachable(world, at, order.to)?);
-    let volume = host.volumes.get(&id).filter(|_| !host.disk_stall.contains(&now))?.clone();
+    let is_withheld = host.agent.disk.is_pending() || host.agent.ledger.has_older_data(id);
+    let volume = host.volumes.get(&id).filter(|_| !host.disk_stall.contains(&now) && !is_withheld)?.clone();
     let is_stopped = host.agent.member(id)?.run != Run::Running
         && !host.agent.busy.contains(&id)
         && host.containers.get(&id).is_none_or(|it| !it.seen.running());

@@ -5,7 +5,7 @@
 //! or a shutdown may lose no write, and a failover none older than `max_loss`. Kept data disappears only after a move whose successor has
 //! served, and moves leave none behind. At the end, the app fills its disk.
 
-mod copies;
+pub mod copies;
 mod full_disk;
 mod kept;
 pub mod shared;
@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 pub use self::copies::Copies;
 pub use self::full_disk::FullDisk;
 use crate::oracle::unfinished;
+use crate::restored_disks::Snapshot;
 use crate::restores::Quarantine;
 use crate::scenario::{Failure, RunStats, end_faults, outcome};
 use crate::shutdowns;
@@ -112,6 +113,7 @@ impl Run {
         self.check_leftovers(moved, has_standby)?;
         if has_standby {
             self.reboot()?;
+            self.restore_snapshot()?;
             let (at, until) = (self.place().ok_or("the app has no member")?, self.world.now + OUTAGE);
             match self.world.rng.chance(500) {
                 true => self.world.hosts[at].power_cut(until),
@@ -134,6 +136,21 @@ impl Run {
         }
         self.repair()?;
         if self.lost > lost { Err("a shutdown lost writes".to_owned()) } else { Ok(()) }
+    }
+
+    /// The app's host returns from a snapshot before the standby has taken over, or afterwards.
+    fn restore_snapshot(&mut self) -> Result<(), String> {
+        let at = self.place().ok_or("the app has no member")?;
+        let (snapshot, volumes) = (Snapshot::of(&self.world.hosts[at]), self.world.hosts[at].volumes.clone());
+        let end = self.world.now + 2 * MAX_LOSS;
+        while self.world.now < end {
+            self.tick()?;
+        }
+        let until = end + self.world.rng.between(500, 12_000);
+        snapshot.restore(&mut self.world.hosts[at], until);
+        self.world.hosts[at].volumes = volumes;
+        self.await_successor_from("the boot from a snapshot", until)?;
+        self.repair().map(drop)
     }
 
     fn place(&self) -> Option<usize> {
@@ -191,11 +208,6 @@ impl Run {
                 _ => {}
             }
         }
-        for at in 0..self.world.hosts.len() {
-            if self.world.hosts[at].awake(now) {
-                copies::tick(&mut self.world, at);
-            }
-        }
         let members = &self.world.state.members;
         for host in self.world.hosts.iter_mut().filter(|host| host.awake(now)) {
             let is_open = |id: MemberId| {
@@ -226,7 +238,11 @@ impl Run {
     }
 
     fn await_successor(&mut self, after: &str) -> Result<(), String> {
-        let (before, end) = (self.serving, self.world.now + OUTAGE);
+        self.await_successor_from(after, self.world.now)
+    }
+
+    fn await_successor_from(&mut self, after: &str, at: u64) -> Result<(), String> {
+        let (before, end) = (self.serving, at + OUTAGE);
         while self.serving == before {
             self.tick()?;
             if self.world.now >= end {

@@ -264,6 +264,7 @@ fn member(member: u64, run: Run, rendered: Rendered) -> MemberPlan {
         disk_limit: None,
         disk_class: None,
         raised_memory: None,
+        accepts_restore: None,
         hash: Once::default(),
         links: Default::default(),
     }

@@ -16,13 +16,11 @@ use muster_model::plan::CopyStage;
 use muster_model::time::{Millis, Timestamp};
 
 use crate::facts::copies::{Group, is_owner, is_usable};
-use crate::facts::{fences, holds, impaired, mass_failure_hold, policy_of};
+use crate::facts::{fences, holds, impaired, leases, mass_failure_hold, policy_of};
 use crate::state::command::{Act, Command, CommandKind};
 use crate::state::format::FORMAT_5;
 use crate::state::{CopyLease, Member, OperationKind, State, VolumeCopy};
 
-/// With two, a member keeps its lease when any one other host fails.
-const GRANTORS: usize = 2;
 /// The time in which an agent that has returned learns that the original of a copy exists.
 const INFORMED_AFTER: Millis = Millis::seconds(15);
 
@@ -200,16 +198,5 @@ fn lease(
         return present;
     }
     group.standby().filter(|standby| standby.automatic)?;
-    let is_present = |id: &HostId| present.as_ref().is_some_and(|lease| lease.grantors.contains(id));
-    let mut hosts: Vec<&HostId> = state
-        .hosts
-        .keys()
-        .filter(|id| *id != group.host && (is_usable(state, id) || is_present(id)))
-        .collect();
-    hosts.sort_by_key(|id| (!is_usable(state, id), !is_present(id), **id != copy.host));
-    hosts.first().filter(|id| is_usable(state, id))?;
-    let grantors = hosts.into_iter().take(GRANTORS).cloned().collect();
-    let term = state.spec()?.detection.down_after();
-    let kept = present.filter(|lease| lease.grantors == grantors && lease.term == term);
-    Some(kept.unwrap_or(CopyLease { epoch, term, grantors, enforced: false, expired: BTreeSet::new() }))
+    leases::choose(state, group.host, present, state.spec()?.detection.down_after(), |id| *id == copy.host)
 }

@@ -29,6 +29,8 @@ pub fn reversal(state: &State, group: &Group<'_>, now: Timestamp) -> Option<Vec<
                 && now.since(row.placed_at) < UNDONE_WITHIN
                 && origin.works()
                 && origin.since >= row.placed_at
+                && !origin.facts.unverified
+                && origin.facts.restored.as_ref().is_none_or(|it| it.noticed < row.placed_at)
                 && has_volumes(state, origin, original)
         }
         _ => row.last_start.is_none(),

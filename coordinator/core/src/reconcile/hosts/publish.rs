@@ -13,7 +13,7 @@ pub fn publish(state: &State) -> Vec<Command> {
     for (id, host) in state.hosts.iter().filter(|(_, host)| host.receives_plans()) {
         let Some(hash) = plans.content_hash(id) else { continue };
         let left_out = |m: &&MemberId| {
-            let phase = state.members.get(m).map(|row| &row.phase);
+            let phase = state.members.get(m).filter(|row| !row.in_reserve).map(|row| &row.phase);
             matches!(phase, Some(Phase::Retiring { dropped_at: None, .. }))
         };
         let on_host: Vec<MemberId> = state.members_on(id).map(|(member, _)| member).collect();

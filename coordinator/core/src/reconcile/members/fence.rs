@@ -9,7 +9,7 @@ use muster_model::plan::FENCING;
 use muster_model::reason::Reason;
 use muster_model::time::{Millis, Timestamp};
 
-use crate::facts::{fences, impaired, kind_of, service_facts};
+use crate::facts::{fences, impaired, kind_of, leases, service_facts};
 use crate::kind::{Fencing, HostLoss, Promotion, parts};
 use crate::reconcile::fenced;
 use crate::state::command::{Act, Command};
@@ -76,7 +76,7 @@ impl Case<'_> {
             Some((FenceStage::Holding, fence)) => {
                 let mut restarts = fence.restarts.iter();
                 let is_over = restarts.all(|(id, count)| has_stopped(self.state.members.get(id), *count));
-                is_over.then(|| vec![FenceChange::Lift])
+                (is_over && !self.stays_fenced(fence)?).then(|| vec![FenceChange::Lift])
             }
             Some((FenceStage::Promoting, fence)) => {
                 self.with_loss(|loss| self.promote(loss, fence, fence.since))?.map(|change| vec![change])
@@ -88,6 +88,12 @@ impl Case<'_> {
                 self.with_loss(|loss| self.begin(loss, fence.is_some()))?.map(|change| vec![change])
             }
         }
+    }
+
+    fn stays_fenced(&self, fence: &Fence) -> Option<bool> {
+        let facts = service_facts(self.state, self.name, self.now)?;
+        let mut old = facts.members.iter().filter(|it| it.leased && fence.primaries.contains_key(&it.member));
+        Some(old.any(|old| self.kind.stays_fenced(&facts, old)))
     }
 
     fn with_loss<T>(&self, decide: impl FnOnce(&HostLoss<'_>) -> T) -> Option<T> {
@@ -108,6 +114,7 @@ impl Case<'_> {
             host: self.host,
             last_seen,
             has_clients: fences::has_clients(state, self.name, self.host),
+            lost_at: state.hosts.get(self.host)?.lost_at.unwrap_or(self.now),
         }))
     }
 
@@ -191,7 +198,9 @@ impl Case<'_> {
             fences::refused_by(self.state, id, &members)
                 .all(|it| refused.is_some_and(|all| all.contains(&it)))
         };
-        let reason = match self.awaited().into_iter().find(|id| !has_confirmed(id)) {
+        let old = primaries.iter().filter_map(|id| self.state.members.get(id));
+        let grantor = old.filter_map(|row| leases::unexpired_grantor(self.state, row)).next();
+        let reason = match self.awaited().into_iter().find(|id| !has_confirmed(id)).or(grantor) {
             Some(host) => not_confirmed(&self.state.host_name(host)),
             None if self.silence() != Some(Silence::Lost) => reachable(),
             None => {

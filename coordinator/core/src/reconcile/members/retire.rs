@@ -23,6 +23,7 @@ use crate::reconcile::hosts::drain::failed_recently;
 use crate::reconcile::reason::{named_by_dns, no_other_host, unknown_kind};
 use crate::state::ChildOrder;
 use crate::state::command::{Act, Command, CommandKind, LogMeta};
+use crate::state::format::FORMAT_6;
 use crate::state::secret_is_of;
 use crate::state::{
     DrainChange, Host, Member, Operation, OperationKind, Phase, Service, State, Step, SwapStep,
@@ -319,7 +320,10 @@ fn lost(
     })?;
     let why = format!("host {} is down, so it is being replaced", state.host_name(&row.host));
     // If only a newer revision is exclusive, the slot need not wait for this member to stop.
-    let act = abandon_member(service, *member, row, why, layout_of(name, service)?.exclusive);
+    let act = match policy_of(service).reserves_lost_members && row.has_data && state.format >= FORMAT_6 {
+        true => Act::RetireToReserve { member: *member, why },
+        false => abandon_member(service, *member, row, why, layout_of(name, service)?.exclusive),
+    };
     capacity.reserve(state, name, *slot, &act, now).then_some(act)
 }
 

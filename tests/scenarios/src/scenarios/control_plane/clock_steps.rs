@@ -1,4 +1,5 @@
-//! Steps the wall clock of a running coordinator and agent by an hour and by ten years. No effect may persist.
+//! Steps the wall clock of a running coordinator and agent by an hour and by ten years, and starts coordinators with a wrong
+//! clock. No effect may persist.
 
 use std::fs;
 use std::thread::sleep;
@@ -11,10 +12,11 @@ use time::OffsetDateTime;
 
 use super::membership::all_vote;
 use super::recovery::{UNIT, faketime, three, writer};
+use crate::cases;
 use crate::cli::Cli;
 use crate::clock::{now_ms, wait};
 use crate::platform::{Platform, exec};
-use crate::scenarios::hosts::partial_faults::{called_down, databases, wait_well};
+use crate::scenarios::hosts::partial_faults::{called_down, condition, databases, wait_well};
 use crate::scenarios::security::ca::said;
 use crate::scenarios::security::certificates::ENVIRONMENT;
 use crate::scenarios::security::identity::{join, token};
@@ -24,7 +26,7 @@ use crate::writer::judge_losses;
 
 pub const STEPS: Scenario = Scenario {
     name: "clock-steps",
-    what: "clock steps of ±1 hour and ±10 years in a coordinator and an agent cause no lost write or database restart, and leave new credentials valid",
+    what: "clock steps of ±1 hour and ±10 years in a coordinator and an agent cause no lost write or database restart; a coordinator that starts 8 hours ahead does not lead, and a platform that is ahead returns",
     runs: 15,
     act: clock_steps,
     ..Scenario::DEFAULT
@@ -55,7 +57,12 @@ fn clock_steps(platform: &Platform) -> Result<Value> {
     let name = platform.settings.service.as_str();
     let (_, primary) = platform.leader(name)?;
     let (running, members) = (databases(platform)?, members(platform)?);
-    let shown = restart(platform, &primary, Program::loosen).and_then(|()| under_writes(platform, &primary));
+    let all: [(&str, &dyn Fn() -> Result<Value>); 3] = [
+        ("steps", &|| under_writes(platform, &primary)),
+        ("starts-ahead", &|| starts_ahead(platform, &primary)),
+        ("all-ahead", &|| all_ahead(platform, &primary)),
+    ];
+    let shown = restart(platform, &primary, Program::loosen).and_then(|()| cases::run(&all));
     // The restart also proves that the stored certificates are still accepted.
     let usual = restart(platform, &primary, Program::fasten);
     let samples = shown?;
@@ -104,6 +111,52 @@ fn under_writes(platform: &Platform, primary: &Host) -> Result<Value> {
     }))
 }
 
+fn seconds_ahead(platform: &Platform) -> Result<u64> {
+    Ok(platform.status()?.at.0.saturating_sub(now_ms()) / 1_000)
+}
+
+/// One host boots with a wrong clock, and each stop of a leader gives its coordinator a chance to lead.
+fn starts_ahead(platform: &Platform, host: &Host) -> Result<Value> {
+    let programs = [&COORDINATOR, &AGENT];
+    for program in programs {
+        program.set(host, 8 * HOUR_S)?;
+        host.unit_restart(program.unit)?;
+    }
+    let shown = (0..4).try_for_each(|_| {
+        all_vote(platform, 3)?;
+        wait("a leader", SOON, || platform.leading_coordinator())?.unit_restart(UNIT)?;
+        wait("a change", SOON, || platform.cli.run(&["token", "host"]))?;
+        let ahead_s = wait("a status", SOON, || seconds_ahead(platform))?;
+        ensure!(ahead_s <= SAME_S, "the platform's time is {ahead_s} s ahead");
+        wait("another leader, and a status that names the clock", SOON, || {
+            ensure!(platform.leading_coordinator()?.name() != host.name(), "it leads");
+            condition(&platform.status()?, host, "wrong-clock").map(drop).context("no condition")
+        })
+    });
+    programs.iter().try_for_each(|program| program.set(host, 0))?;
+    shown?;
+    Ok(json!({ "platform_ahead_s": as_before(platform, host)? }))
+}
+
+/// All clocks are wrong, so the platform follows them, until they are corrected.
+fn all_ahead(platform: &Platform, host: &Host) -> Result<Value> {
+    let hosts = three(platform)?;
+    let set = |offset_s| hosts.iter().try_for_each(|host| COORDINATOR.set(host, offset_s));
+    set(8 * HOUR_S)?;
+    let followed = wait("the platform follows", SOON, || {
+        platform.cli.run(&["token", "host"])?;
+        (seconds_ahead(platform)? > 3_600).then_some(()).context("not yet")
+    });
+    set(0).and(followed)?;
+    let begin = now_ms();
+    wait("the platform's time returns", 5 * SOON, || {
+        (seconds_ahead(platform)? <= SAME_S).then_some(()).context("it is ahead")
+    })?;
+    let returned_s = (now_ms() - begin) / 1_000;
+    wait_well(platform)?;
+    as_before(platform, host).map(|_| json!({ "returned_s": returned_s }))
+}
+
 /// Applies each offset, and then none. Returns for each whether the leader accepted, and so timestamped, a change.
 fn stepped(platform: &Platform, program: &Program, host: &Host) -> Result<Vec<bool>> {
     let before = program.lines_ahead(host)?;
@@ -123,15 +176,14 @@ fn stepped(platform: &Platform, program: &Program, host: &Host) -> Result<Vec<bo
     taken
 }
 
-/// Checks that new tokens and certificates work. Returns the seconds by which the platform's time, which never decreases, is
-/// ahead.
+/// Checks that new tokens and certificates work. Returns the seconds by which the platform's time is ahead.
 fn as_before(platform: &Platform, host: &Host) -> Result<u64> {
     let joined = join(platform, host, &token(platform, "host", "15m")?).context("a new token")?;
     platform.cli.run(&["--yes", "host", "remove", &joined])?;
     new_operator(platform).context("a new certificate")?;
     let client = writer(platform, host).context("a new client that checks the service's certificate")?;
     judge_losses(&client.finish()?, 1)?;
-    let ahead_s = platform.status()?.at.0.saturating_sub(now_ms()) / 1_000;
+    let ahead_s = seconds_ahead(platform)?;
     ensure!(ahead_s <= SAME_S, "the platform's time stays {ahead_s} s ahead");
     Ok(ahead_s)
 }

@@ -12,7 +12,7 @@ use super::recovery::{UNIT, WHOLE, all_starts, end, lose, three, writer};
 use crate::cli::error_code;
 use crate::clock::wait;
 use crate::platform::{Platform, exec};
-use crate::scenarios::hosts::partial_faults::databases;
+use crate::scenarios::hosts::partial_faults::{condition, databases};
 use crate::suite::Scenario;
 use crate::writer::connections;
 
@@ -148,6 +148,9 @@ fn address(platform: &Platform) -> Result<Value> {
 /// Changes a host's address, and follows docs/guides/coordinators.md. Returns the seconds until each stage.
 fn moved(platform: &Platform, host: &Host, address: Ipv4Addr) -> Result<Value> {
     host.readdress(address)?;
+    wait("a status that names the change", SOON, || {
+        condition(&platform.status()?, host, "address-changed").map(drop).context("no condition")
+    })?;
     let begin = Instant::now();
     remove(platform, host)?;
     let removed = begin.elapsed().as_secs_f64();

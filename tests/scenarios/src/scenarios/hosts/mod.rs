@@ -12,4 +12,5 @@ pub mod outgrown;
 pub mod partial_faults;
 pub mod priorities;
 pub mod replacement;
+pub mod restored;
 pub mod whatif;

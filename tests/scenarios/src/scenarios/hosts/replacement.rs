@@ -58,6 +58,7 @@ pub const SCENARIOS: &[Scenario] = &[
         act: single_to_ha,
         ..Scenario::DEFAULT
     },
+    crate::scenarios::postgres::quorum_loss::ETCD_LOST,
     crate::scenarios::postgres::quorum_loss::LOST,
 ];
 

@@ -2,6 +2,7 @@
 
 pub mod bring_up;
 pub mod provision;
+mod reinstall;
 pub mod tour;
 pub mod tutorial;
 pub mod uninstall;

@@ -41,6 +41,7 @@ pub const SCENARIOS: &[Scenario] = &[
         act: behind_jump_host,
         ..Scenario::DEFAULT
     },
+    super::reinstall::REPLACE,
     super::tutorial::TUTORIAL,
     super::tutorial::DEPLOYS,
     super::tutorial::FULL_DISKS,
@@ -198,7 +199,7 @@ fn has(host: &Host, path: &str) -> Result<bool> {
     Ok(host.exec(&["test", "-e", path])?.success())
 }
 
-fn require_size(status: &PlatformView, hosts: usize, voters: usize) -> Result<()> {
+pub(super) fn require_size(status: &PlatformView, hosts: usize, voters: usize) -> Result<()> {
     let ready = status.hosts.iter().filter(|host| host.liveness == Liveness::Ready).count();
     let voting = status.coordinators.iter().filter(|one| one.voter).count();
     let found = (status.hosts.len(), ready, status.coordinators.len(), voting);

@@ -33,12 +33,8 @@ pub const CLUSTER: Engine = Engine {
     program: "redis-server",
     may_lose: LAST_WRITES,
 };
-/// By default, the failover from a lost host waits for an operator.
-pub const REPLICATED: Engine = Engine {
-    name: "redis-replicated",
-    settings: ", mode: replicated, replicas: 2, min_replicas: 1, failover: automatic",
-    ..CLUSTER
-};
+pub const REPLICATED: Engine =
+    Engine { name: "redis-replicated", settings: ", mode: replicated, replicas: 2", ..CLUSTER };
 pub const S3: Engine = Engine { name: "s3", kind: "s3", program: "minio", ..POSTGRES };
 pub const ENGINES: [Engine; 5] = [POSTGRES, GALERA, CLUSTER, REPLICATED, S3];
 
@@ -58,14 +54,19 @@ pub fn app(host: &Host) -> String {
 
 /// Creates the services and their apps. `others` is appended to the spec, which ends with `services`.
 pub fn create(platform: &Platform, engines: &[Engine], others: &str) -> Result<()> {
+    create_for(platform, engines, &platform.hosts()?, others)
+}
+
+/// The same with apps on these hosts only.
+pub fn create_for(platform: &Platform, engines: &[Engine], homes: &[Host], others: &str) -> Result<()> {
     let service = |it: &Engine| format!("  {}: {{ kind: {}{} }}\n", it.name, it.kind, it.settings);
     let mut services: Vec<String> = engines.iter().map(service).collect();
     let uses = engines.iter().map(|engine| engine.name).collect::<Vec<_>>().join(", ");
-    for host in platform.hosts()? {
+    for host in homes {
         services.push(format!(
             "  {}: {{ kind: app, image: 'muster/writer:0.1.0', command: [sleep, infinity], uses: [{uses}], \
              networks: [dbnet, cachenet, stornet], place: {{ hosts: [{}] }}, replace_after: 1h }}\n",
-            app(&host),
+            app(host),
             host.name()
         ));
     }

@@ -1,5 +1,5 @@
-//! Two of five hosts are permanently lost: the primary's, and one that preferably has etcd and the synchronous standby. An
-//! operator's confirmations recover the service.
+//! PostgreSQL permanently loses the quorum of its etcd, with two of five hosts or with all of etcd's data. An operator's
+//! confirmations recover the service.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 
 use super::bootstrap::spec_with;
 use crate::clock::wait;
-use crate::platform::Platform;
-use crate::scenarios::hosts::replacement::wait_whole;
+use crate::platform::{Platform, exec};
+use crate::scenarios::hosts::replacement::{longest_gap, wait_whole};
+use crate::scenarios::network::audiences::container;
 use crate::specs;
 use crate::suite::{Effect, Scenario};
-use crate::writer::{Writer, connections};
+use crate::writer::{Writer, connections, judge_losses};
 
 pub const LOST: Scenario = Scenario {
     name: "postgres-hosts-lost",
@@ -24,6 +25,14 @@ pub const LOST: Scenario = Scenario {
     effect: Effect::Spends,
     act: lost,
     ..Scenario::DEFAULT
+};
+
+pub const ETCD_LOST: Scenario = Scenario {
+    name: "etcd-lost",
+    what: "after all etcd members have lost their data, one confirmation recovers PostgreSQL without a backup or a lost write",
+    hosts: 3,
+    act: etcd_lost,
+    ..LOST
 };
 
 const HEALTHY: Duration = Duration::from_secs(180);
@@ -70,6 +79,34 @@ fn lost(platform: &Platform) -> Result<Value> {
     Ok(
         json!({ "confirmed": confirmed, "serves_after_s": serves_s, "whole_after_s": whole_s, "acked": acked, "acked_lost": missing }),
     )
+}
+
+fn etcd_lost(platform: &Platform) -> Result<Value> {
+    let name = platform.settings.service.as_str();
+    wait_whole(platform, name, None, HEALTHY)?;
+    let (primary, host) = platform.leader(name)?;
+    let writer = Writer::start(host, "etcd-lost", &connections(platform, "write")?, 9_411)?;
+    writer.wait_steady()?;
+    let (hosts, members) = (platform.hosts()?, platform.service(&format!("{name}-etcd"))?.members);
+    hosts.iter().try_for_each(|host| host.unit_stop("muster-agent"))?;
+    for member in &members {
+        let host = platform.testbed.host(member.host.as_str())?;
+        host.docker(&["kill", &container(&host, member)?], HEALTHY)?;
+        exec(&host, &["rm", "-r", &format!("/var/lib/muster/agent/members/{}", member.member)])?;
+    }
+    hosts.iter().try_for_each(|host| host.unit_start("muster-agent"))?;
+    let question = wait("a request for confirmation", HEALTHY, || {
+        let operations: Vec<OperationView> = platform.cli.json(&["op", "ls"])?;
+        operations.into_iter().find(|op| op.code == "postgres-etcd-lost").context("none yet")
+    })?;
+    let begin = Instant::now();
+    platform.cli.run(&["--yes", "op", "continue", &question.id.to_string()])?;
+    wait_whole(platform, name, None, SERVES)?;
+    let whole_s = begin.elapsed().as_secs();
+    ensure!(platform.leader(name)?.0.member == primary.member, "another member is the primary");
+    let gap = longest_gap(&writer.acknowledged()?);
+    judge_losses(&writer.finish()?, 100)?;
+    Ok(json!({ "whole_after_s": whole_s, "max_gap_ms": gap }))
 }
 
 /// The primary's host, and another that has an etcd member and, if possible, the synchronous standby.

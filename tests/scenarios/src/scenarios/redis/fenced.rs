@@ -1,4 +1,4 @@
-//! A replicated Redis with `failover: automatic`: its primary's host is partitioned together with a proxy and a client.
+//! The automatic failover of a replicated Redis, however its primary's host goes away.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -9,10 +9,12 @@ use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::replicated::{is_master, role};
+use crate::cases;
 use crate::clock::{now_ms, step, wait};
 use crate::image_sets;
 use crate::platform::Platform;
 use crate::scenarios::all_engines::unreachable_host::longest_since;
+use crate::scenarios::network::audiences::container;
 use crate::specs;
 use crate::suite::Scenario;
 use crate::witnesses::only_at;
@@ -22,16 +24,16 @@ const SERVICE: &str = "sessions";
 const PROXY: &str = "sessions-proxy";
 const HEALTHY: Duration = Duration::from_secs(120);
 const FAILOVER: Duration = Duration::from_secs(45);
-/// The bound that `muster plan` states, and a second for a busy machine.
-const ALONE_MS: u64 = 7_000 + 1_000;
+/// The time for which an app holds up the shutdown.
+const SLOW_STOP: Duration = Duration::from_secs(20);
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "redis-fenced",
-    what: "with `failover: automatic`, a partitioned Redis primary is replaced with bounded loss, and returns as a replica",
+    what: "a replicated Redis fails over after a partition, a power loss and a slow shutdown, and never has two primaries that acknowledge writes",
     images: image_sets::REDIS,
     runs: 3,
     medians: &[("max_gap_ms", 4_000.0)],
-    act: fenced,
+    act: run,
     ..Scenario::DEFAULT
 }];
 
@@ -53,8 +55,6 @@ services:
     mode: replicated
     image: {}
     replicas: 2
-    min_replicas: 1
-    failover: automatic
     survive: host
     resources: {{ memory: 128MiB }}
 ",
@@ -95,6 +95,47 @@ fn writes_since(writer: &Writer, since: u64) -> Result<()> {
     })
 }
 
+fn run(platform: &Platform) -> Result<Value> {
+    let all: [(&str, &dyn Fn() -> Result<Value>); 3] = [
+        ("power-loss", &|| lost(platform, |host, _| host.kill())),
+        ("slow-shutdown", &|| lost(platform, unannounced_shutdown)),
+        ("partition", &|| fenced(platform)),
+    ];
+    let samples = cases::run(&all)?;
+    let partition = samples.as_array().and_then(|it| it.last()).map(|it| &it["partition"]["max_gap_ms"]);
+    Ok(json!({ "max_gap_ms": partition, "cases": samples }))
+}
+
+/// The daemons stop first, then the containers, and the network last.
+fn unannounced_shutdown(host: &Host, primary: &MemberView) -> Result<()> {
+    host.unit_stop("muster-agent")?;
+    host.unit_stop("muster-coordinator")?;
+    host.docker(&["stop", &container(host, primary)?], HEALTHY)?;
+    sleep(SLOW_STOP);
+    host.kill()
+}
+
+/// The primary's host stays off until a replica accepts writes.
+fn lost(platform: &Platform, fault: fn(&Host, &MemberView) -> Result<()>) -> Result<Value> {
+    let old = primary(platform)?;
+    let host = platform.testbed.host(old.host.as_str())?;
+    let other = platform.hosts()?.into_iter().find(|it| it.name() != host.name()).context("no other host")?;
+    let writer =
+        Writer::of("redis", other, "fenced-lost", &connections_of(platform, SERVICE, "write")?, 9_343)?;
+    writer.wait_steady()?;
+    let begin = now_ms();
+    let gap = fault(&host, &old)
+        .and_then(|()| writes_since(&writer, now_ms()))
+        .and_then(|()| longest_since(&writer, begin));
+    host.start()?;
+    let gap = gap?.0;
+    ensure!(primary(platform)?.slot != old.slot, "it is the primary again");
+    let summary = writer.with_endpoints(&connections_of(platform, SERVICE, "write")?)?.finish()?;
+    judge_losses_within(LAST_WRITES, &summary, 20)?;
+    Ok(json!({ "max_gap_ms": gap, "acked_lost": summary["acked_lost_count"] }))
+}
+
+/// The primary's host is partitioned together with a proxy and a client.
 fn fenced(platform: &Platform) -> Result<Value> {
     let (old, proxy) = step("the primary shares a host with a proxy", || primary_beside_a_proxy(platform))?;
     let host = platform.testbed.host(old.host.as_str())?;
@@ -110,19 +151,22 @@ fn fenced(platform: &Platform) -> Result<Value> {
     platform.testbed.isolate(&host)?;
     let cut = now_ms();
     let shown = step("a replica is promoted without an operator", || promoted(platform, &remote, cut));
-    let shown = shown.and_then(|gap| {
+    sleep(Duration::from_secs(5));
+    let last_alone = local.acknowledged().ok().and_then(|times| times.last().copied());
+    let shown = local.stop().and(shown).and_then(|gap| {
         step("the fence outlasts a heal without coordinators", || healed(platform, &host, &old, &remote))?;
         Ok(gap)
     });
     platform.testbed.heal()?;
     platform.start_coordinators()?;
     let gap = shown?;
-    let alone = step("the old primary stopped accepting writes in time", || {
-        let alone = local.writes()?.last().context("no write")?.sent.saturating_sub(cut);
-        ensure!(alone <= ALONE_MS, "it accepted writes for {alone} ms");
-        Ok(alone)
+    let alone = step("the old primary stopped before the new one began", || {
+        let resumed =
+            remote.writes()?.iter().map(|it| it.at).find(|at| *at > cut + 500).context("no write")?;
+        let last = last_alone.context("no write")?;
+        ensure!(last < resumed, "both acknowledged writes for {} ms", last - resumed);
+        Ok(last.saturating_sub(cut))
     })?;
-    local.stop()?;
     step("the old primary returns as a replica", || {
         wait("its restart", HEALTHY, || {
             let role = role(&host, &old)?;

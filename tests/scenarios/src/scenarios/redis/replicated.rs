@@ -132,6 +132,7 @@ services:
   {}:
     kind: redis
     mode: replicated
+    failover: manual
     image: {image}
     replicas: {replicas}
     resources: {{ memory: 128MiB }}

@@ -10,7 +10,7 @@ use crate::engines::redis::is_fenced;
 use crate::host::{Container, FakeHost};
 
 /// The lag with which a replica still counts as in sync, the time for which that report is valid, and the detection timeout.
-const BEHIND_MAX: u64 = 10_000 + 15_000 + 10_000;
+const BEHIND_MAX: u64 = 10_000 + 120_000 + 10_000;
 
 /// Whether a container of another service runs in this member's network, on its host.
 fn has_client(host: &FakeHost, member: MemberId) -> bool {
@@ -40,7 +40,11 @@ impl Replicated {
             }
             let has_successor = masters.len() > 1 || process.promotion.is_none() && self.last != Some(member);
             if fenced && has_successor && !process.superseded {
-                if self.takes_writes(member, now) && has_client(&moment.hosts[host], member) {
+                let host = &moment.hosts[host];
+                if self.takes_writes(member, now)
+                    && has_client(host, member)
+                    && !host.cuts_off(REPLICATED, now)
+                {
                     return Err(format!("member {member} was replaced while it takes its own host's writes"));
                 }
                 self.processes.entry(member).and_modify(|process| process.superseded = true);

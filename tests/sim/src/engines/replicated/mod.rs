@@ -286,7 +286,11 @@ impl Replicated {
             return Err(format!("members {masters:?} are masters at the same time"));
         }
         for member in masters {
-            if !self.takes_writes(member, now) || self.processes[&member].busy {
+            let process = &self.processes[&member];
+            if !self.takes_writes(member, now)
+                || process.busy
+                || moment.hosts[process.host].cuts_off(REPLICATED, now)
+            {
                 continue;
             }
             let head = self.disks[&member].head;

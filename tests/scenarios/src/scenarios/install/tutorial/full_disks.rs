@@ -72,7 +72,11 @@ pub fn run(mut site: Site<'_>) -> Result<Value> {
     let longest = AtomicU64::new(0);
     let rounds = |round| {
         let (trial, longest) = (&trial, &longest);
-        move || trial.rounds(round).inspect(|gaps| _ = longest.fetch_max(gaps.iter().copied().max().unwrap_or(0), Relaxed))
+        move || {
+            trial
+                .rounds(round)
+                .inspect(|gaps| _ = longest.fetch_max(gaps.iter().copied().max().unwrap_or(0), Relaxed))
+        }
     };
     let gaps = cases::run(&[
         ("app", rounds(Trial::app as Round<'_>)),
