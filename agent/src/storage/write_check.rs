@@ -6,8 +6,8 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 use rustix::fs::fstatvfs;
-
-use crate::decide::disk_stamp::DiskStamp;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 const FILE: &str = "write-check";
 /// One sector, which a power loss cannot tear.
@@ -18,7 +18,7 @@ const FREE_BYTES_MIN: u64 = 1 << 20;
 
 /// The stamp of the last test write. It is empty if there was none, or an earlier version made it.
 #[must_use]
-pub fn read(root: &Path) -> DiskStamp {
+pub fn read<T: DeserializeOwned + Default>(root: &Path) -> T {
     std::fs::read(root.join(FILE))
         .ok()
         .and_then(|bytes| serde_json::from_slice(&bytes).ok())
@@ -29,7 +29,7 @@ pub fn read(root: &Path) -> DiskStamp {
 ///
 /// # Errors
 /// The write fails, or a member's write would fail for lack of space or inodes.
-pub fn write(root: &Path, stamp: &DiskStamp) -> io::Result<()> {
+pub fn write(root: &Path, stamp: &impl Serialize) -> io::Result<()> {
     let mut block = serde_json::to_vec(stamp)?;
     block.resize(LEN, b' ');
     let file =

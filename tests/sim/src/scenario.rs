@@ -222,10 +222,6 @@ fn play(world: &mut World, platform: &Platform, seed: u64) -> Result<u64, String
         fencing::lose_a_primary(world)?;
         repaired = repaired.max(repair(world, platform, None)?);
     }
-    if world.hosts.iter().all(|host| host.fencing) {
-        restored_disks::one_is_restored(world, seed)?;
-        repaired = repaired.max(repair(world, platform, None)?);
-    }
     if permanent_loss::loses_one(seed) && platform.survives_a_host() {
         permanent_loss::one_is_lost(world, seed)?;
     } else if let Some(service) = platform.survives_two_hosts().filter(|_| permanent_loss::loses_two(seed)) {
@@ -239,8 +235,18 @@ fn play(world: &mut World, platform: &Platform, seed: u64) -> Result<u64, String
     } else if platform.is_postgres() && attention.chance(500) {
         permanent_loss::hosts_are_lost(world, seed)?;
     } else {
+        return restore_one(world, platform, seed, repaired);
+    }
+    repaired = repaired.max(repair(world, platform, None)?);
+    restore_one(world, platform, seed, repaired)
+}
+
+/// The last phase, if all agents write disk stamps. Returns the longest repair.
+fn restore_one(world: &mut World, platform: &Platform, seed: u64, repaired: u64) -> Result<u64, String> {
+    if !world.hosts.iter().all(|host| host.fencing) {
         return Ok(repaired);
     }
+    restored_disks::one_is_restored(world, seed)?;
     Ok(repaired.max(repair(world, platform, None)?))
 }
 

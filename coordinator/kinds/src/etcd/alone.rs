@@ -119,6 +119,25 @@ mod tests {
         assert_eq!(asked([true, true]), (false, false), "the keys say which of two has every row");
     }
 
+    #[test]
+    fn a_join_ends_when_all_members_with_data_are_lost() {
+        let (service, spec) = (name("locks"), golden::spec(r#"{"kind":"etcd"}"#));
+        let procedure = Procedure {
+            name: "etcd-join".to_owned(),
+            why: String::new(),
+            can_wait: false,
+            arguments: [("member".to_owned(), "2".to_owned())].into(),
+        };
+        let ends = |host_up| {
+            let old = MemberFacts { host_up, seen: None, had_data: true, ..golden::member(1, "", false) };
+            let new = MemberFacts { joins_existing: true, had_data: false, ..golden::member(2, "", false) };
+            let facts =
+                ServiceFacts { slots: 3, formed: true, ..golden::facts(&service, &spec, vec![old, new]) };
+            matches!(join::proceed(&facts, &procedure, &[]), ProcedureStep::Failed(_))
+        };
+        assert_eq!([true, false].map(ends), [false, true]);
+    }
+
     /// A new member's configuration lists all placed members, and must match the member list at its first start.
     #[test]
     fn a_member_that_never_started_blocks_placement_even_if_its_host_is_down() {

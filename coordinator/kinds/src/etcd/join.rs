@@ -126,8 +126,14 @@ pub fn can_resume(service: &ServiceFacts<'_>, procedure: &Procedure) -> bool {
     let Some(new) = joining_member(service, procedure).filter(|new| new.host_up) else { return true };
     match contact(service, new.member) {
         Some(_) => is_unlisted(service, new) || is_learner(new) || is_synced(new),
-        None => quorum_recovery::due(service).is_some(),
+        None => needs_recovery(service),
     }
+}
+
+/// Whether another procedure must restore the quorum: that of etcd, or that of its database if no member with data is left.
+fn needs_recovery(service: &ServiceFacts<'_>) -> bool {
+    let mut with_data = service.members.iter().filter(|member| member.had_data);
+    quorum_recovery::due(service).is_some() || with_data.all(|member| !member.host_up || member.lost)
 }
 
 /// The next step. The member list is read again after every change.
@@ -145,9 +151,8 @@ pub fn proceed(
     }
     let Some(contact) = contact(service, new.member) else {
         let why = reason::no_leader(service.name);
-        // Waiting would block the quorum recovery, which is a separate procedure.
-        let lost = quorum_recovery::due(service).is_some();
-        return if lost { ProcedureStep::Failed(why) } else { ProcedureStep::Wait(why) };
+        // Waiting would block the recovery.
+        return if needs_recovery(service) { ProcedureStep::Failed(why) } else { ProcedureStep::Wait(why) };
     };
     let list = match answers.last() {
         Some((label, TaskOutcome::Done { answer })) if label == LIST => {

@@ -38,6 +38,24 @@ pub fn all(state: &mut State, acts: &[(Name, Vec<Act>)], meta: LogMeta) -> Resul
     Ok(())
 }
 
+fn form(state: &mut State, name: &Name, meta: LogMeta) -> Result<(), Refusal> {
+    service(state, name)?.formed = true;
+    event(state, meta, name.as_str(), &reason::service_bootstrapped());
+    Ok(())
+}
+
+fn accept_restore(
+    state: &mut State,
+    name: &Name,
+    id: MemberId,
+    mark: u64,
+    meta: LogMeta,
+) -> Result<(), Refusal> {
+    change(state, name, id, meta, &reason::member_accepts_restore(), |row| {
+        (row.accepts_restore, row.told) = (Some(mark), None);
+    })
+}
+
 fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), Refusal> {
     match act {
         Act::Create { spec, parent, internal } => create(state, name, spec, parent.as_ref(), *internal, meta),
@@ -97,11 +115,7 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::Retire { member, why, destroy, lost } => {
             retire(state, name, *member, why, (*destroy, *lost), meta)
         }
-        Act::Formed => {
-            service(state, name)?.formed = true;
-            event(state, meta, name.as_str(), &reason::service_bootstrapped());
-            Ok(())
-        }
+        Act::Formed => form(state, name, meta),
         Act::Record { key, value } => record(service(state, name)?, key, value),
         Act::PromoteSecrets { names } => {
             names.iter().try_for_each(|secret| security::promote_secret(state, name, secret, meta))
@@ -119,11 +133,7 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
         Act::UseOriginal { member, standby } => {
             volume_copy::use_original(state, name, *member, *standby, meta)
         }
-        Act::AcceptRestore { member, mark } => {
-            change(state, name, *member, meta, &reason::member_accepts_restore(), |row| {
-                (row.accepts_restore, row.told) = (Some(*mark), None);
-            })
-        }
+        Act::AcceptRestore { member, mark } => accept_restore(state, name, *member, *mark, meta),
         Act::RetireToReserve { member, why } => super::reserve::begin(state, name, *member, why, meta),
         Act::EndReserve { member, returns } => super::reserve::end(state, name, *member, *returns, meta),
         Act::Lease { member: id, lease } => member(state, name, *id).map(|row| row.lease.clone_from(lease)),

@@ -43,6 +43,7 @@ mod volume_copy;
 use std::sync::Arc;
 
 use self::disk::record as disk;
+use self::host::scheduling;
 use self::images::apply_spec as apply_pinned;
 use self::operation::answer;
 use self::security::create_token;
@@ -120,9 +121,7 @@ fn dispatch(state: &mut State, command: &Command, meta: LogMeta) -> Result<Reply
         Kind::AwaitReports(awaited) => state.awaited.clone_from(awaited),
         Kind::HostInventory { host, found } => host::inventory(state, host, found.as_deref(), meta)?,
         Kind::AdoptService(found) => adopt::service(state, found, meta)?,
-        Kind::SetScheduling { host, scheduling, outage } => {
-            host::scheduling(state, host, *scheduling, *outage, meta)?;
-        }
+        Kind::SetScheduling { host, scheduling: to, outage } => scheduling(state, host, *to, *outage, meta)?,
         Kind::HostShutdown { host, boot, change } => host::shutdown(state, host, boot, *change, meta)?,
         Kind::RestHost { host, seen } => host::rest(state, host, *seen, meta)?,
         Kind::RemoveHost { host } => host::remove(state, host, meta)?,

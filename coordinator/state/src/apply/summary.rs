@@ -57,9 +57,7 @@ pub fn of(what: &Kind) -> String {
         Kind::RouteSecret { name, .. } => format!("change secret {name} of a gateway"),
         Kind::CreateToken { role, .. } => format!("create a join token for a {role:?}"),
         Kind::UseToken { role, user, .. } => format!("use a join token for a {role:?}, key {user}"),
-        Kind::RecordCertificate { serial, subject, .. } => {
-            format!("certificate {serial} for {subject}")
-        }
+        Kind::RecordCertificate { serial, subject, .. } => format!("certificate {serial} for {subject}"),
         Kind::RevokeCertificate { serial, why } => format!("revoke certificate {serial}: {why}"),
         Kind::BeginCaRotation(_) => "begin a rotation of the CA".to_owned(),
         Kind::FollowCa { follower, .. } => format!("{follower:?} follows the rotation of the CA"),

@@ -1,6 +1,6 @@
 //! Sets the platform's time back.
 //!
-//! Every time from which a timer counts is capped, so that the timer starts again, and schedules are computed anew. Times
+//! Every time from which a timer counts is capped, so that the timer starts again, and schedules are computed again. Times
 //! that identify something, such as those of backups and of kept data, stay as they are.
 
 use std::sync::Arc;

@@ -83,7 +83,11 @@ async fn a_large_clock_step_needs_a_majority_of_coordinators() {
         set_clock(leader, "+10y");
         assert_eq!(hours_ahead(&cluster).await, 0);
         let doubts = async || {
-            leader.output().contains("no majority of coordinators confirms").then_some(()).ok_or("not yet")
+            leader
+                .output()
+                .contains("differs from that of the other coordinators")
+                .then_some(())
+                .ok_or("not yet")
         };
         until("it has asked the others", doubts).await;
         assert_eq!(hours_ahead(&cluster).await, 0);

@@ -49,6 +49,12 @@ impl Copies {
         !self.is_unguarded && self.kernel.get(&member).is_some_and(|(_, until)| *until <= now)
     }
 
+    /// Whether the kernel has a lease for a member, expired or not.
+    #[must_use]
+    pub fn has_lease(&self, member: MemberId) -> bool {
+        self.kernel.contains_key(&member)
+    }
+
     /// What the agent reports.
     #[must_use]
     pub fn report(&self, host: &FakeHost, now: u64) -> CopyReports {

@@ -149,7 +149,8 @@ impl Run {
         let until = end + self.world.rng.between(500, 12_000);
         snapshot.restore(&mut self.world.hosts[at], until);
         self.world.hosts[at].volumes = volumes;
-        self.await_successor_from("the boot from a snapshot", until)?;
+        // The leader first waits for 10 s, in case the snapshot runs beside its original.
+        self.await_successor_from("the boot from a snapshot", until + 10_000)?;
         self.repair().map(drop)
     }
 

@@ -12,7 +12,8 @@ use crate::host::{Container, FakeHost};
 /// The lag with which a replica still counts as in sync, the time for which that report is valid, and the detection timeout.
 const BEHIND_MAX: u64 = 10_000 + 120_000 + 10_000;
 
-/// Whether a container of another service runs in this member's network, on its host.
+/// Whether a container of another service runs in this member's network, on its host. A leased member always counts as having one,
+/// because Muster does not look for its clients.
 fn has_client(host: &FakeHost, member: MemberId) -> bool {
     let Some(own) = host.containers.get(&member) else { return false };
     let is_client = |other: &Container| {
@@ -20,7 +21,7 @@ fn has_client(host: &FakeHost, member: MemberId) -> bool {
             && !other.seen.slot.service.as_str().starts_with(REPLICATED)
             && other.seen.addresses.keys().any(|network| own.seen.addresses.contains_key(network))
     };
-    host.containers.values().any(is_client)
+    host.copies.as_ref().is_some_and(|it| it.has_lease(member)) || host.containers.values().any(is_client)
 }
 
 impl Replicated {
