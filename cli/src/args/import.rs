@@ -54,6 +54,9 @@ pub enum PostgresCommand {
         /// A URL without a password, or SERVICE or USER@SERVICE/DATABASE on this platform
         #[arg(long, value_name = "SOURCE")]
         from: String,
+        /// Leave out this schema and its extensions, such as a provider's own; can be repeated
+        #[arg(long, value_name = "NAME")]
+        exclude_schema: Vec<String>,
     },
     /// Copy the database, and replicate its later changes
     Start {
@@ -63,6 +66,9 @@ pub enum PostgresCommand {
         /// As for `check`; without it, an earlier import continues
         #[arg(long, value_name = "SOURCE")]
         from: Option<String>,
+        /// As for `check`
+        #[arg(long, value_name = "NAME", requires = "from")]
+        exclude_schema: Vec<String>,
         /// The number of tables to copy, and of indexes to build, at a time
         #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=8))]
         jobs: u8,

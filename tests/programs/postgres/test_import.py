@@ -2,7 +2,6 @@
 import json
 import sys
 import unittest
-from dataclasses import asdict
 from importlib import import_module
 from pathlib import Path
 
@@ -16,14 +15,16 @@ record = import_module("muster_import.record")
 class Format(unittest.TestCase):
     stored = json.loads((HERE / "fixtures/import-1.json").read_text())
 
-    def test_format_1_is_read_whole(self):
-        job = record.decode(self.stored)
-        self.assertEqual(job.phase, record.FOLLOWING)
-        self.assertEqual(asdict(job), self.stored)
+    def test_each_format_is_read_whole(self):
+        for number, excluded in ((1, []), (2, ["auth"])):
+            stored = json.loads((HERE / f"fixtures/import-{number}.json").read_text())
+            job = record.decode(stored)
+            self.assertEqual((job.phase, job.excluded), (record.FOLLOWING, excluded))
+            self.assertEqual(job.encode(), stored)
 
     def test_a_newer_format_is_refused(self):
         with self.assertRaises(record.Refused) as caught:
-            record.decode({**self.stored, "format": 2, "added": True})
+            record.decode({**self.stored, "format": 3, "added": True})
         self.assertEqual(caught.exception.json["code"], "import-newer-format")
 
 

@@ -17,7 +17,7 @@ use crate::exit::{Exit, Failure};
 pub async fn run(app: &App, step: Step) -> Result<Exit> {
     let (client, console) = (&app.client()?, &app.console);
     let (target, from) = match &step {
-        Step::Check { target, from } => (target, Some(from)),
+        Step::Check { target, from, .. } => (target, Some(from)),
         Step::Start { target, from, .. } => (target, from.as_ref()),
         Step::Status(target) | Step::Finish(target) | Step::Abort { target, .. } => (target, None),
     };
@@ -26,6 +26,9 @@ pub async fn run(app: &App, step: Step) -> Result<Exit> {
         request = source::read(client, console, from, service).await?;
     }
     request["database"] = json!(target.database);
+    if let Step::Check { exclude_schema, .. } | Step::Start { exclude_schema, .. } = &step {
+        request["excluded"] = json!(exclude_schema);
+    }
     let remote = Remote { client, console, service };
     let report = match step {
         Step::Check { .. } => remote.call("check", &request).await?,

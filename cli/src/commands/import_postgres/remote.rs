@@ -24,7 +24,9 @@ macro_rules! modules {
 }
 
 /// Each follows those that it imports.
-const MODULES: &[(&str, &str)] = modules!["session" "catalog" "record" "check" "fence" "teardown" "tools" "transfer" "verify" "cutover" "main"];
+const MODULES: &[(&str, &str)] = modules![
+    "session" "catalog" "record" "fence" "teardown" "staging" "tools" "trial" "check" "transfer" "verify" "cutover" "main"
+];
 /// The longest wait for a primary, and the time between two attempts.
 const FAILOVER: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_secs(2);

@@ -1,16 +1,23 @@
 """Reads the objects of a database."""
 
-from .session import Connection, Refused, column
+from .session import EXCLUDED, Connection, Refused, column
+
+EXCLUDED_SCHEMAS = f"SELECT oid FROM pg_namespace WHERE nspname = ANY(current_setting('{EXCLUDED}')::text[])"
 
 
 def _own(catalog: str, alias: str, namespace: str) -> str:
-    """The condition that an object belongs neither to the system, nor to an extension, nor to an import."""
-    return f"""{alias}.{namespace}::regnamespace::text !~ '^(pg_|information_schema$|muster_import_)' AND NOT EXISTS
+    """The condition that an object belongs neither to the system, nor to an extension, an import or an excluded schema."""
+    return f"""{alias}.{namespace}::regnamespace::text !~ '^(pg_|information_schema$|muster_import_)'
+        AND {alias}.{namespace} NOT IN ({EXCLUDED_SCHEMAS}) AND NOT EXISTS
         (SELECT FROM pg_depend WHERE classid = '{catalog}'::regclass AND objid = {alias}.oid AND deptype = 'e')"""
 
 
 RELATIONS = f"SELECT c.* FROM pg_class c WHERE relkind IN ('r', 'p', 'v', 'm', 'f', 'S', 'c') AND {_own('pg_class', 'c', 'relnamespace')}"
 REPLICATED = "relkind = 'r' AND relpersistence = 'p'"
+FORCED = "relforcerowsecurity"
+# The relation of an extension's composite type, or the sequence of its identity column.
+PART_OF_EXTENSION = """EXISTS (SELECT FROM pg_depend part JOIN pg_depend whole ON (whole.classid, whole.objid) = (part.refclassid, part.refobjid)
+    WHERE part.classid = 'pg_class'::regclass AND part.objid = c.oid AND part.deptype = 'i' AND whole.deptype = 'e')"""
 DEFINITIONS = f"""
 WITH own AS ({RELATIONS})
 SELECT name, encode(substr(sha256(convert_to(string_agg(part, ';' ORDER BY part), 'UTF8')), 1, 12), 'hex') FROM (
@@ -46,7 +53,7 @@ def fingerprint(db: Connection) -> dict[str, str]:
 
 def contents(db: Connection) -> list[str]:
     """What a new database does not have."""
-    return sorted(name for name in fingerprint(db) if not name.startswith("extension "))
+    return sorted(name for name in fingerprint(db).keys() - relations(db, PART_OF_EXTENSION) if not name.startswith("extension "))
 
 
 def require_unchanged(source: Connection, before: dict[str, str]) -> None:

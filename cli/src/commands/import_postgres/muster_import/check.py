@@ -3,11 +3,14 @@
 import json
 from collections.abc import Iterator
 
-from . import catalog
+from . import catalog, trial
 from .catalog import REPLICATED, listed, relations
+from .record import Import
 from .session import Connection, Json, Refused, column, local, psycopg, run, value
 
 SOURCE_MIN, TARGET_MIN = 12, 17
+# Earlier minor versions cannot parse all SQL on a replication connection.
+MINOR_MIN = {12: 10, 13: 6, 14: 2}
 DATABASE = "SELECT to_jsonb(d) FROM pg_database d WHERE datname = %s"
 # A query that must be true, the problem otherwise, and its fix.
 REQUIREMENTS = (
@@ -23,13 +26,16 @@ REQUIREMENTS = (
 )
 # The same for conditions on relations.
 OBSTACLES = (
-    (f"""{REPLICATED} AND relreplident <> 'f' AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indimmediate
-         AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident))""",
-     "updates would fail at the source in tables without a primary key", "add one, or run ALTER TABLE ... REPLICA IDENTITY FULL"),
-    ("relkind IN ('r', 'p', 'S') AND NOT pg_has_role(relowner, 'USAGE')", "the user does not own", "grant it the owner's role"),
-    ("row_security_active(oid)", "row-level security hides rows of", "give the user BYPASSRLS"),
+    (f"""{REPLICATED} AND current_setting('server_version_num')::int >= 180000 AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> ''
+         AND (relreplident = 'f' OR attnum IN (SELECT unnest(indkey) FROM pg_index WHERE indrelid = c.oid AND (relreplident = 'd' AND indisprimary OR indisreplident))))""",
+     "updates would fail at the source, because a generated column is in the replica identity of", "use a key without it"),
+    ("relkind IN ('r', 'p', 'S') AND NOT pg_has_role(relowner, 'USAGE')", "the user does not own",
+     "grant it the owner's role, or leave a provider's schema out with --exclude-schema"),
+    ("row_security_active(oid)", "row-level security hides rows of",
+     "import as a user of its own, never the application's: CREATE ROLE importer LOGIN REPLICATION BYPASSRLS IN ROLE ..."),
 )
 OMISSIONS = (
+    ("these schemas are excluded", f"SELECT oid::regnamespace::text FROM ({catalog.EXCLUDED_SCHEMAS}) n"),
     ("unlogged tables are copied only at `start`, and are empty after a failover or switchover", f"SELECT oid::regclass::text FROM ({catalog.RELATIONS}) c WHERE relkind = 'r' AND relpersistence = 'u'"),
     ("materialized views need a refresh afterwards", f"SELECT oid::regclass::text FROM ({catalog.RELATIONS}) c WHERE relkind = 'm'"),
     ("tables of extensions are copied only once, at `start`", "SELECT unnest(extconfig)::regclass::text FROM pg_extension WHERE extname <> 'pg_cron'"),
@@ -42,18 +48,24 @@ OMISSIONS = (
     ("settings of the database and the user are not copied", """SELECT DISTINCT split_part(unnest(setconfig), '=', 1) FROM pg_db_role_setting
       WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database())) AND setrole IN (0, quote_ident(current_user)::regrole)"""),
 )
-EXTENSIONS = "SELECT extname FROM pg_extension WHERE extname <> 'plpgsql' ORDER BY 1"
-POLICY_ROLES = "SELECT DISTINCT role::text FROM pg_policies, unnest(roles) role WHERE role <> 'public' ORDER BY 1"
+EXTENSIONS = f"SELECT extname FROM pg_extension WHERE extname <> 'plpgsql' AND extnamespace NOT IN ({catalog.EXCLUDED_SCHEMAS}) ORDER BY 1"
+POLICY_ROLES = f"SELECT DISTINCT pg_get_userbyid(role)::text FROM pg_policy JOIN ({catalog.RELATIONS}) c ON c.oid = polrelid, unnest(polroles) role WHERE role <> 0 ORDER BY 1"
 
 
-def check(control: Connection, source: Connection, database: str) -> Json:
-    theirs, ours = source.info.server_version // 10000, control.info.server_version // 10000
+def check(control: Connection, source: Connection, job: Import) -> Json:
+    """`job` is not recorded. Its name is that of the trial's database."""
+    database, (theirs, minor), ours = job.database, divmod(source.info.server_version, 10000), control.info.server_version // 10000
     if not SOURCE_MIN <= theirs <= ours or ours < TARGET_MIN:
         raise Refused("import-unsupported-version", f"cannot import PostgreSQL {theirs} into {ours}",
                       f"the source needs {SOURCE_MIN} or later, and the target {max(TARGET_MIN, theirs)} or later; otherwise use a dump")
+    if minor < MINOR_MIN.get(theirs, 0):
+        raise Refused("import-unsupported-version", f"cannot import PostgreSQL {theirs}.{minor}", f"update the source to {theirs}.{MINOR_MIN[theirs]} or later, or use a dump")
     problems = [f"{problem}; {fix}" for query, problem, fix in REQUIREMENTS if not value(source, f"SELECT {query}")]
     problems += [f"{problem}: {listed(names)}; {fix}" for condition, problem, fix in OBSTACLES if (names := relations(source, condition))]
-    omissions = omitted(source)
+    problems += [*trial.keys(source), *trial.expressions(source)]
+    if unknown := sorted(set(job.excluded) - set(column(source, "SELECT nspname::text FROM pg_namespace"))):
+        problems.append(f"the source has no schema {listed(unknown)}; correct --exclude-schema")
+    omissions = omitted(control, source, job)
     if count := value(source, "SELECT count(*) FROM pg_largeobject_metadata"):
         omissions.append(f"large objects must not change during the import: {count} found")
     origin, target = value(source, DATABASE, source.info.dbname), value(control, DATABASE, database)
@@ -61,9 +73,9 @@ def check(control: Connection, source: Connection, database: str) -> Json:
         omissions.append(f"text may sort differently: the source has {_flow(_locale(origin))}, and the target {_flow(_locale(target))}")
     user: Json = {"name": owner_of(control, database) or database}
     user |= {"roles": roles} if (roles := [role for role in column(source, POLICY_ROLES) if role != user["name"]]) else {}
-    user |= {"bypassrls": True} if relations(source, "relrowsecurity AND relforcerowsecurity") else {}
     extensions = column(source, EXTENSIONS)
     problems += _of_target(control, database, user, extensions) if target else [f"the target has no database {database}; apply the spec"]
+    problems += [] if problems else trial.schema(control, source, job)
     spec = {
         "users": [user],
         "databases": [{"name": database, "owner": user["name"], **_locale(target or origin)}],
@@ -76,8 +88,11 @@ def check(control: Connection, source: Connection, database: str) -> Json:
     }
 
 
-def omitted(source: Connection) -> list[str]:
-    return [f"{text}: {listed(names)}" for text, query in OMISSIONS if (names := column(source, query))]
+def omitted(control: Connection, source: Connection, job: Import) -> list[str]:
+    found = [f"{text}: {listed(names)}" for text, query in OMISSIONS if (names := column(source, query))]
+    if value(control, "SELECT rolbypassrls FROM pg_roles WHERE rolname = %s", job.owner) and (tables := relations(source, catalog.FORCED)):
+        found.append(f"row-level security does not apply to {job.owner} until you remove its `bypassrls` from the spec: {listed(tables)}")
+    return found
 
 
 def owner_of(control: Connection, database: str) -> str:
@@ -91,8 +106,6 @@ def _of_target(control: Connection, database: str, user: Json, extensions: list[
         return
     if missing := [role for role in user.get("roles", []) if not value(control, "SELECT to_regrole(quote_ident(%s))", role)]:
         yield f"the target lacks the roles {listed(missing)}; apply the spec"
-    if "bypassrls" in user and not value(control, "SELECT rolbypassrls FROM pg_roles WHERE rolname = %s", user["name"]):
-        yield "the target's owner needs `bypassrls` during the import; apply the spec"
     if value(control, "SELECT true FROM pg_replication_slots WHERE database = %s", database):
         yield f"the target has a replication slot in {database}; declare `slots` after the import"
     with local(database) as db:

@@ -7,6 +7,7 @@ from . import catalog, fence, teardown, verify
 from .check import omitted
 from .record import DONE, FOLLOWING, SWITCHING, Import
 from .session import Connection, Refused, emit, local, psycopg, run, sql, value
+from .staging import inherit
 
 # After this time, the source accepts writes again unless the target has everything.
 PAUSE_SECONDS = 8
@@ -20,12 +21,13 @@ def finish(control: Connection, job: Import) -> None:
             _require_empty(job)
             fence.close_until(source, job, fence.NEVER)
             tables, rows = verify.compare(source, staging, job)
-            omissions = omitted(source)
+            omissions = omitted(control, source, job)
             fence.install(source, job)
             verify.work_off_backlog(source, staging, job)
             verify.compare_large_objects(source, staging)
             emit(progress="stopping the source's writes")
             job.result = {"tables": tables, "rows": rows, "omissions": omissions, "paused_at": time.time()}
+            job.result["forced"] = catalog.relations(source, catalog.FORCED)
             _seal(source, staging, job)
         job.phase = SWITCHING
         job.save(control)
@@ -84,10 +86,13 @@ def _rename(control: Connection, job: Import) -> None:
     with local(job.name) as staging:
         teardown.unsubscribe(staging, job)
         run(staging, "DROP SCHEMA IF EXISTS {} CASCADE", job.name)
+        for table in job.result.get("forced", []):
+            staging.execute(f"ALTER TABLE ONLY {table} FORCE ROW LEVEL SECURITY")
     run(control, "ALTER DATABASE {} CONNECTION LIMIT 0", job.database)
     try:
         teardown.disconnect(control, job.database)
         _require_empty(job)
+        inherit(control, job)
         # The scheduler of pg_cron reconnects within a second.
         for database in (job.name, job.database):
             teardown.disconnect(control, database)

@@ -5,7 +5,7 @@ import secrets
 import signal
 import time
 
-from . import catalog, cutover, record, teardown, transfer
+from . import catalog, cutover, record, teardown, transfer, verify
 from .check import check, owner_of
 from .record import ABORTED, ABORTING, COPYING, DONE, FOLLOWING, Import
 from .session import (
@@ -16,11 +16,15 @@ from .session import (
     emit,
     local,
     psycopg,
+    require_direct,
     run,
     value,
 )
 
 CONNECTION_DEFAULTS = {"connect_timeout": "10", "keepalives_idle": "10", "keepalives_interval": "5", "keepalives_count": "3"}
+TRIAL = "muster_import_trial"
+# The time in which replication must catch up, or at least make progress.
+STALLED_SECONDS = 10
 # What a failover of the target raises.
 UNAVAILABLE = (psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction)
 
@@ -72,8 +76,11 @@ def _select(control: Connection, request: Json) -> Import:
 
 
 def run_check(control: Connection, request: Json) -> Json:
-    with connect(_conninfo(request)) as source:
-        return check(control, source, request.get("database") or source.info.dbname)
+    conninfo, excluded = _conninfo(request), request.get("excluded", [])
+    require_direct(conninfo)
+    with connect(conninfo, excluded) as source:
+        database = request.get("database") or source.info.dbname
+        return check(control, source, Import(database, owner_of(control, database), TRIAL, conninfo, 1, excluded=excluded))
 
 
 def prepare(control: Connection, request: Json) -> Json:
@@ -82,10 +89,11 @@ def prepare(control: Connection, request: Json) -> Json:
         job = _select(control, request)
     else:
         conninfo, database = _conninfo(request), request["database"]
-        job = Import(database, owner_of(control, database), f"muster_import_{secrets.token_hex(4)}", conninfo, request["jobs"], total_bytes=request["total_bytes"])
+        job = Import(database, owner_of(control, database), f"muster_import_{secrets.token_hex(4)}", conninfo, request["jobs"],
+                     total_bytes=request["total_bytes"], excluded=request.get("excluded", []))
         if (present := record.load(control).get(database)) and present.phase not in record.ENDED:
-            if present.conninfo != conninfo:
-                raise Refused("import-exists", f"an import into {database} from another source exists", "omit --from to continue it, or run `abort`")
+            if (present.conninfo, present.excluded) != (conninfo, job.excluded):
+                raise Refused("import-exists", f"an import into {database} from another source, or with other schemas, exists", "omit --from to continue it, or run `abort`")
             job = present
     if job.phase == COPYING and not record.holder(control, job.database):
         record.lock(control, job.database)
@@ -160,15 +168,24 @@ def status(control: Connection, request: Json) -> Json:
 def _lag(job: Import) -> int:
     """Raises an error if replication cannot catch up."""
     query = "SELECT active, pg_current_wal_lsn() - confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = %s AND restart_lsn IS NOT NULL"
-    with job.source() as source:
+    progress = """SELECT apply_error_count, remote_lsn, pid FROM pg_stat_subscription_stats JOIN pg_stat_subscription USING (subid, subname)
+                  LEFT JOIN pg_replication_origin_status ON external_id = 'pg_' || subid WHERE subname = %s AND leader_pid IS NULL"""
+    with job.source() as source, local(job.name) as staging:
         catalog.require_unchanged(source, job.schema)
-        for _ in range(100):
-            if not (slot := source.execute(query, (job.name,)).fetchone()):
-                raise Refused("import-slot-lost", "the source has lost the replication slot, for example in a failover", "run `abort`, and then `start` again")
-            if slot[0]:
-                return max(0, int(slot[1]))
+        if not source.execute(query, (job.name,)).fetchone():
+            raise Refused("import-slot-lost", "the source has lost the replication slot, for example in a failover", "run `abort`, and then `start` again")
+        _, committed, worker = staging.execute(progress, (job.name,)).fetchone()
+        position, deadline = verify.mark(source), time.monotonic() + STALLED_SECONDS
+        while True:
+            errors, latest, present = staging.execute(progress, (job.name,)).fetchone()
+            is_late = time.monotonic() > deadline
+            # A worker that has never failed may be in a large transaction.
+            if verify.has_applied(staging, job, position) or latest != committed or is_late and present and present == worker and not errors:
+                return max(0, int(source.execute(query, (job.name,)).fetchone()[1]))
+            if is_late:
+                raise Refused("import-stalled", f"replication has failed {errors} times and makes no progress, and the source is retaining WAL",
+                              "read the error of the logical replication worker with `muster logs`, or run `abort`")
             time.sleep(0.1)
-    raise Refused("import-stalled", "replication has stopped, and the source is retaining WAL", "read the target's log with `muster logs`, or run `abort`")
 
 
 def finish(control: Connection, request: Json) -> Json:

@@ -10,7 +10,8 @@ COPYING, FOLLOWING, SWITCHING, DONE, ABORTING = "copying", "following", "switchi
 # The row of an aborted import is kept, so that a later step does not select an earlier import instead.
 ABORTED = "aborted"
 ENDED = (DONE, ABORTED)
-FORMAT = 1
+# Format 2 adds `excluded`. An import without that is stored in format 1, which earlier versions can continue.
+FORMAT = 2
 # The first key of the advisory locks. The primary's monitoring query looks for it too.
 LOCKS = 7237129
 
@@ -29,15 +30,19 @@ class Import:
     schema: dict[str, str] = field(default_factory=dict)
     error: Json | None = None
     result: Json = field(default_factory=dict)
-    format: int = FORMAT
+    excluded: list[str] = field(default_factory=list)
+
+    def encode(self) -> Json:
+        state = {name: item for name, item in asdict(self).items() if name != "excluded" or item}
+        return {**state, "format": FORMAT if self.excluded else 1}
 
     def save(self, control: Connection) -> None:
         control.execute("CREATE TABLE IF NOT EXISTS muster.imports (database text PRIMARY KEY, state json NOT NULL)")
         control.execute("INSERT INTO muster.imports VALUES (%s, %s) ON CONFLICT (database) DO UPDATE SET state = excluded.state",
-                        (self.database, json.dumps(asdict(self))))
+                        (self.database, json.dumps(self.encode())))
 
     def source(self, **parameters: str) -> Connection:
-        return connect(self.conninfo, application_name=self.name, **parameters)
+        return connect(self.conninfo, self.excluded, application_name=self.name, **parameters)
 
 
 def load(control: Connection) -> dict[str, Import]:
@@ -47,9 +52,9 @@ def load(control: Connection) -> dict[str, Import]:
 
 
 def decode(state: Json) -> Import:
-    if state["format"] != FORMAT:
+    if state["format"] > FORMAT:
         raise Refused("import-newer-format", f"the import into {state['database']} was started by a newer version of Muster", "use that version's CLI")
-    return Import(**state)
+    return Import(**{name: item for name, item in state.items() if name != "format"})
 
 
 def select(jobs: dict[str, Import], database: str | None) -> Import | None:

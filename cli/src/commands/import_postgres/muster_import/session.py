@@ -3,12 +3,13 @@
 import contextlib
 import json
 import os
+from collections.abc import Sequence
 from typing import Any
 
 import psycopg  # type: ignore[import-not-found]
 from psycopg import sql
 
-__all__ = ["APPLY_SETTINGS", "Connection", "Json", "Refused", "column", "connect", "emit", "local", "psycopg", "run", "sql", "value"]
+__all__ = ["APPLY_SETTINGS", "EXCLUDED", "Connection", "Json", "Refused", "column", "connect", "emit", "local", "psycopg", "require_direct", "run", "sql", "value"]
 
 Connection = Any
 Json = dict[str, Any]
@@ -23,6 +24,9 @@ SETTINGS = {
 }
 APPLY_SETTINGS = f"""DO $$ BEGIN
   PERFORM set_config(key, value, false) FROM json_each_text('{json.dumps(SETTINGS)}') WHERE current_setting(key, true) IS NOT NULL; END $$"""
+# The session's setting with the schemas that are not imported.
+EXCLUDED = "muster_import.excluded"
+POOLER_PROBES = 5
 # Some statements on the target contain the source's password.
 UNLOGGED = ("-c log_statement=none -c log_min_error_statement=panic -c log_min_duration_statement=-1 -c log_min_duration_sample=-1"
             " -c log_transaction_sample_rate=0 -c track_activities=off -c pg_stat_statements.track=none")
@@ -44,12 +48,32 @@ def emit(**message: object) -> None:
             data = data[os.write(1, data):]
 
 
-def connect(conninfo: str, **parameters: str) -> Connection:
+def _open(conninfo: str, **parameters: str) -> Connection:
     # A replication connection accepts only the simple query protocol.
-    db = psycopg.connect(conninfo, autocommit=True, client_encoding="UTF8", cursor_factory=psycopg.ClientCursor, **parameters)
+    return psycopg.connect(conninfo, autocommit=True, client_encoding="UTF8", cursor_factory=psycopg.ClientCursor, **parameters)
+
+
+def connect(conninfo: str, excluded: Sequence[str] = (), /, **parameters: str) -> Connection:
+    db = _open(conninfo, **parameters)
     db.execute("SET search_path = pg_catalog; RESET ROLE")
     db.execute(APPLY_SETTINGS)
+    db.execute("SELECT set_config(%s, %s::text[]::text, false)", (EXCLUDED, list(excluded)))
     return db
+
+
+def require_direct(conninfo: str) -> None:
+    """A pooler would pass this program's session settings on to other clients, so this test sets none.
+
+    Proxies that do not pool can have cancellation keys of their own, so those prove nothing.
+    """
+    query = "SELECT pg_catalog.pg_backend_pid()"
+    with _open(conninfo) as first, _open(conninfo) as second:
+        own = value(first, query)
+        for _ in range(POOLER_PROBES):
+            with second.transaction():
+                if value(second, query) == own or value(first, query) != own:
+                    raise Refused("import-source-pooled", "the source is a connection pooler; nothing was changed",
+                                  "connect to the server itself, for example to the provider's direct or unpooled endpoint")
 
 
 def local(database: str = "postgres") -> Connection:

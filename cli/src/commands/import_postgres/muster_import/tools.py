@@ -10,6 +10,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
+from . import catalog
 from .record import Import
 from .session import (
     APPLY_SETTINGS,
@@ -28,6 +29,8 @@ BLOCK_BYTES, LAG_BYTES_MAX = 1 << 20, 2 << 20
 REPLICA_LAG = """SELECT coalesce(pg_current_wal_insert_lsn() - flush_lsn, 'infinity')
     FROM pg_replication_slots LEFT JOIN pg_stat_replication ON pid = active_pid AND state = 'streaming'
     WHERE slot_type = 'physical' AND slot_name ~ '_[0-9]+_[0-9]+$' ORDER BY sync_state IN ('sync', 'quorum') IS TRUE DESC, 1 LIMIT 1"""
+# A dump's entry for the trigger with which an earlier import has closed the source.
+FENCE = "TRIGGER .* muster_import_[0-9a-f]{8}"
 STORED_COLUMNS = """SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
     WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''"""
 
@@ -47,26 +50,43 @@ def _without_password(conninfo: str, name: str) -> tuple[str, dict[str, str]]:
     return f"--dbname={psycopg.conninfo.make_conninfo(**parameters)}", environment
 
 
+def _pattern(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
 class Tools:
-    def __init__(self, job: Import, login: str, snapshot: str, scratch: Path) -> None:
+    def __init__(self, job: Import, login: str, snapshot: str | None, scratch: Path) -> None:
         self.login, self.snapshot = login, snapshot
         self.source, self.dump_environment = _without_password(job.conninfo, job.name)
         target, self.restore_environment = _without_password(login, job.name)
         self.job, self.archive, self.selection = job, scratch / "schema", scratch / "selection"
-        self.dump = ["pg_dump", self.source, "--no-password", f"--snapshot={snapshot}", "--format=custom", "--no-publications", "--no-subscriptions"]
-        if "extension pg_cron" in job.schema:
-            self.dump += ["--exclude-extension=pg_cron", "--exclude-schema=cron"]
+        self.dump = ["pg_dump", self.source, "--no-password", "--format=custom", "--no-publications", "--no-subscriptions", "--exclude-schema=muster_import_*"]
+        self.dump += [f"--snapshot={snapshot}"] if snapshot else []
+        with job.source() as source:
+            extensions = column(source, f"SELECT extname FROM pg_extension WHERE extname = 'pg_cron' OR extnamespace IN ({catalog.EXCLUDED_SCHEMAS})")
+        self.dump += [f"--exclude-extension={_pattern(name)}" for name in extensions]
+        self.dump += [f"--exclude-schema={_pattern(name)}" for name in job.excluded + ["cron"] * ("pg_cron" in extensions)]
         self.restore = ["pg_restore", target, f"--role={job.owner}", "--no-owner", "--no-acl", "--no-tablespaces", "--exit-on-error"]
 
     def save_schema(self) -> None:
         _output([*self.dump, "--section=pre-data", "--section=post-data", f"--file={self.archive}"], self.dump_environment)
         with local(self.job.name) as staging:
             present = "|".join(map(re.escape, column(staging, "SELECT nspname FROM pg_namespace")))
-        skipped = re.compile(rf"\d+; \d+ \d+ (EVENT TRIGGER|COMMENT - (EXTENSION|EVENT TRIGGER)|SCHEMA - ({present})) ")
+        skipped = re.compile(rf"\d+; \d+ \d+ (EVENT TRIGGER|COMMENT - (EXTENSION|EVENT TRIGGER)|SCHEMA - ({present})|{FENCE}) ")
         entries = _output(["pg_restore", "--list", str(self.archive)], self.restore_environment).split("\n")
         self.selection.write_text("\n".join(entry for entry in entries if not skipped.match(entry)))
 
-    def restore_schema(self, *options: str) -> None:
+    def restore_tables(self) -> None:
+        """Until the switch, row-level security does not apply to the owner, as whom the rows are copied and replicated."""
+        self._restore("--section=pre-data")
+        with local(self.job.name) as staging:
+            for table in catalog.relations(staging, catalog.FORCED):
+                staging.execute(f"ALTER TABLE ONLY {table} NO FORCE ROW LEVEL SECURITY")
+
+    def restore_indexes(self) -> None:
+        self._restore("--section=post-data", f"--jobs={self.job.jobs}")
+
+    def _restore(self, *options: str) -> None:
         _output([*self.restore, *options, f"--use-list={self.selection}", str(self.archive)], self.restore_environment)
 
     def copy_rows(self, large: list[str]) -> None:

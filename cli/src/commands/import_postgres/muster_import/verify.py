@@ -1,6 +1,5 @@
 """Compares the tables of both servers while the source is in use."""
 
-import secrets
 import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -12,6 +11,9 @@ from .session import Connection, Refused, emit, local, value
 CATCH_UP_SECONDS, ROUNDS_MAX = 120, 10
 # The longest that a table's writers wait for the target.
 LOCKED_SECONDS = 2
+# The position of the last keepalive message or commit. One process handles both in their order, so all earlier commits are complete.
+APPLIED = """SELECT greatest(latest_end_lsn, remote_lsn) FROM pg_stat_subscription
+    LEFT JOIN pg_replication_origin_status ON external_id = 'pg_' || subid WHERE subname = %s AND leader_pid IS NULL"""
 SNAPSHOT = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT"
 COLUMNS = "SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped"
 # In pieces of 16 MiB, because an object can be larger than any value.
@@ -23,11 +25,19 @@ LARGE_OBJECTS = """WITH RECURSIVE pieces AS (
 ) SELECT sum(hash) FROM pieces"""
 
 
+def mark(source: Connection) -> str:
+    """A flushed position behind all that the source has committed. Subscribers do not receive the message."""
+    return str(value(source, "SELECT pg_logical_emit_message(true, 'muster_import', '')::text, set_config('synchronous_commit', 'local', true)"))
+
+
+def has_applied(staging: Connection, job: Import, position: str) -> bool:
+    return bool(value(staging, f"SELECT ({APPLIED}) >= %s::pg_lsn", job.name, position))
+
+
 def catch_up(source: Connection, staging: Connection, job: Import, seconds: float) -> None:
     """Returns when the target has applied all that the source has committed."""
-    token, deadline = secrets.token_hex(8), time.monotonic() + seconds
-    source.execute(f"UPDATE {job.name}.marker SET token = '{token}'")
-    while value(staging, f"SELECT token FROM {job.name}.marker") != token:
+    position, deadline = mark(source), time.monotonic() + seconds
+    while not has_applied(staging, job, position):
         if time.monotonic() > deadline:
             raise _behind()
         time.sleep(0.005)

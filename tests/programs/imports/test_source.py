@@ -1,0 +1,103 @@
+"""An import changes nothing for the source's clients, weakens neither side, and completes what `check` has accepted."""
+from lab import wait
+from servers import Import
+
+ORDERS = "CREATE TABLE orders (id serial PRIMARY KEY, tenant text); INSERT INTO orders (tenant) VALUES ('a'), ('b');"
+NEXT = "INSERT INTO orders (tenant) VALUES ('a')"
+COUNT = "SELECT count(*) FROM orders"
+
+
+class Source(Import):
+    def test_a_pooler_is_refused_and_its_clients_keep_working(self):
+        self.source.sql(ORDERS)
+        pooler = self.pooler()
+        message = self.call("check", source=f"postgresql://app@{pooler}/shop")
+        self.assertEqual([self.target.sql(COUNT, host=pooler) for _ in range(3)], ["2"] * 3)
+        self.assertEqual(message["error"]["code"], "import-source-pooled")
+
+    def test_forced_row_level_security_holds_on_both_sides(self):
+        self.source.sql(f"""{ORDERS} ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+                            CREATE POLICY own ON orders USING (tenant = 'a')""")
+        self.assertNotIn("bypassrls", str(self.step("check")["spec"]))
+        self.assertIn("a user of its own", self.problems())
+        self.source.sql("CREATE ROLE importer LOGIN REPLICATION BYPASSRLS IN ROLE app", "postgres")
+        self.request["source"] = self.request["source"].replace("app@", "importer@")
+        self.begin()
+        self.source.sql(NEXT)
+        self.finish()
+        self.assertEqual([server.sql(COUNT, user) for server in (self.source, self.target) for user in ("app", "postgres")], ["2", "3"] * 2)
+
+    def test_a_subscriber_of_all_tables_continues(self):
+        self.source.sql(ORDERS)
+        self.source.sql("CREATE PUBLICATION everything FOR ALL TABLES", "postgres")
+        self.target.sql(f"""CREATE TABLE orders (id int PRIMARY KEY, tenant text);
+            CREATE SUBSCRIPTION other CONNECTION '{self.request["source"]}' PUBLICATION everything""", "postgres", "postgres")
+        self.begin()
+        self.source.sql(NEXT)
+        self.assertEqual(self.finish()["rows"], 3)
+        wait("the other subscriber", lambda: self.target.sql(COUNT, "postgres", "postgres") == "3", 10)
+
+    def test_extensions_with_types_tables_and_schemas_of_their_own(self):
+        self.source.sql("""CREATE EXTENSION postgis; CREATE EXTENSION dblink; CREATE EXTENSION tablefunc;
+            CREATE SCHEMA tools AUTHORIZATION app; CREATE EXTENSION moddatetime SCHEMA tools;
+            CREATE SCHEMA partman AUTHORIZATION app; CREATE EXTENSION pg_partman SCHEMA partman; GRANT ALL ON ALL TABLES IN SCHEMA partman TO app""", "postgres")
+        self.source.sql("""CREATE TABLE places (id int PRIMARY KEY, at geometry(Point, 4326), changed timestamp); CREATE INDEX ON places USING gist (at);
+            CREATE TRIGGER touch BEFORE UPDATE ON places FOR EACH ROW EXECUTE FUNCTION tools.moddatetime(changed);
+            INSERT INTO places VALUES (1, 'SRID=4326;POINT(1 2)');
+            CREATE TABLE events (id int PRIMARY KEY) PARTITION BY RANGE (id); SELECT partman.create_parent('public.events', 'id', '10');
+            ALTER TABLE partman.template_public_events REPLICA IDENTITY FULL""")
+        self.declare("postgis", "dblink", "tablefunc", "moddatetime", "pg_partman")
+        self.begin()
+        self.source.sql("UPDATE places SET at = 'SRID=4326;POINT(3 4)'; INSERT INTO events VALUES (11)")
+        self.finish()
+        self.assertEqual(self.target.sql("SELECT ST_X(at), parent_table FROM places, partman.part_config; TABLE events_p10"), "3|public.events\n11")
+
+    def test_check_names_what_would_fail_later(self):
+        self.source.sql("""CREATE TABLE notes (body json); ALTER TABLE notes REPLICA IDENTITY FULL;
+            CREATE FUNCTION inner_part(int) RETURNS int IMMUTABLE RETURN $1;
+            CREATE FUNCTION outer_part(int) RETURNS int IMMUTABLE LANGUAGE plpgsql SET search_path = public AS 'BEGIN RETURN inner_part($1); END';
+            CREATE TABLE numbers (id int PRIMARY KEY); INSERT INTO numbers VALUES (1); CREATE INDEX ON numbers (outer_part(id));
+            ALTER FUNCTION outer_part RESET search_path""")
+        self.assertRegex(self.problems(), "equality operator.*public.notes.*\n.*public.numbers.*inner_part")
+        self.source.sql("DROP TABLE notes, numbers")
+        self.source.sql("CREATE FUNCTION raw(int) RETURNS int LANGUAGE internal AS 'int4abs'", "postgres")
+        self.assertRegex(self.problems(), "cannot be restored.*language internal")
+        self.assertEqual(self.target.sql("SELECT datname FROM pg_database WHERE datname ~ 'import' UNION SELECT rolname FROM pg_roles WHERE rolname ~ 'import'"), "")
+
+    def test_a_worker_that_keeps_failing_is_reported(self):
+        self.source.sql(ORDERS)
+        self.begin()
+        self.target.sql("INSERT INTO orders VALUES (3, 'in the way')", "postgres", self.step("status")["name"])
+        self.source.sql(NEXT)
+        for command in ("status", "finish"):
+            self.assertRegex(self.call(command).get("error", {}).get("message", ""), "has failed [1-9]")
+
+    def test_the_target_keeps_its_settings_privileges_and_jobs(self):
+        self.source.sql(ORDERS)
+        self.declare("pg_cron")
+        self.begin()
+        self.target.sql("""ALTER DATABASE shop SET search_path = public, "a b"; REVOKE CONNECT ON DATABASE shop FROM PUBLIC;
+                           SELECT cron.schedule('nightly', '0 4 * * *', 'SELECT 1')""")
+        self.finish()
+        kept = self.target.sql("SHOW search_path; SELECT has_database_privilege('public', 'shop', 'CONNECT'); SELECT jobname FROM cron.job")
+        self.assertEqual(kept, 'public, "a b"\nf\nnightly')
+
+    def test_a_source_that_was_closed_can_be_imported_again(self):
+        self.source.sql(ORDERS)
+        self.target.sql("CREATE DATABASE again OWNER app", "postgres")
+        for database in ("shop", "again"):
+            self.request["database"] = database
+            self.begin()
+            self.finish()
+        self.assertEqual(self.target.sql(f"{NEXT}; {COUNT}", database="again"), "3")
+
+    def test_a_providers_schema_is_left_out(self):
+        self.source.sql(ORDERS)
+        self.source.sql('CREATE SCHEMA "Auth*"; CREATE TABLE "Auth*".users (id serial); CREATE EXTENSION pageinspect SCHEMA "Auth*"', "postgres")
+        self.assertIn("--exclude-schema", self.problems())
+        self.request["excluded"] = ["Auth*"]
+        self.begin()
+        self.source.sql('ALTER TABLE "Auth*".users ADD name text', "postgres")
+        self.assertIn('these schemas are excluded: "Auth*"', self.finish()["omissions"])
+        self.source.sql('INSERT INTO "Auth*".users DEFAULT VALUES', "postgres")
+        self.assertEqual(self.target.sql(f"{COUNT}; SELECT to_regnamespace('\"Auth*\"')"), "2")
