@@ -132,17 +132,19 @@ impl Clock for FilteredClock {
 /// Compares the clocks at the start, after a step and at intervals, until the future is dropped. A leader whose clock is wrong
 /// hands its role over.
 pub async fn follow_majority(clock: Arc<FilteredClock>, consensus: Consensus, tls: Arc<Tls>) {
-    let (mut was_wrong, mut polls) = (false, 0_u32);
+    let (mut reported, mut polls) = (None::<Reading>, 0_u32);
     loop {
         if !clock.was_compared() || clock.is_wrong() || polls.is_multiple_of(COMPARE_EVERY) {
             let has_majority = compare(&clock, &consensus, &tls).await;
             let is_wrong = clock.is_wrong();
-            if is_wrong && !was_wrong {
+            let reading = Reading::of(clock.machine.as_ref());
+            if is_wrong && reported.is_none_or(|before| !before.fits(reading)) {
                 tracing::warn!(
+                    by_s = %((i128::from(reading.wall_ms) - i128::from(clock.now_ms())) / 1_000),
                     "the system clock differs from that of the other coordinators, and is ignored; correct it"
                 );
             }
-            was_wrong = is_wrong;
+            reported = is_wrong.then_some(reading);
             if has_majority
                 && is_wrong
                 && consensus.status().am_leader

@@ -317,7 +317,12 @@ fn resume(
     }
     // Safety: a working link means that an unobserved primary accepts writes. It may have returned after an operator
     // confirmed that it was off, even before the next term was recorded.
-    let unlinked = parts::equals("/info/master_link_status", "down");
+    // A power loss does not close the link, so it proves nothing if that member has returned without its data.
+    let is_followed = |other: &&MemberFacts| term::follows(member) == Some(term::address(other, settings));
+    let unlinked = match service.members.iter().find(is_followed).filter(|it| it.host_up && it.lost) {
+        Some(lost) => parts::equals("/info/master_host", &term::address(lost, settings).to_string()),
+        None => parts::equals("/info/master_link_status", "down"),
+    };
     let mut checks = vec![role(None), get_term(None)];
     let mut accept = vec![is_role("slave", None), has_reported_term(member), unlinked];
     // Safety: the other members will copy its data, and without a term only the keys show that the data is still there.

@@ -23,6 +23,8 @@ muster_model::reasons! {
         "its volumes have moved from host {from}";
     "volume-failover" fn failed_over(age: Millis, from: &str) =>
         "starting from its standby copy, which is {age} old; later changes stay on host {from} (see `muster data ls`)";
+    "volume-from-standby" fn after_restore(age: Millis, from: &str) =>
+        "starting from its standby copy, which is {age} old, because the restored disk of host {from} is older";
 }
 
 pub fn set(
@@ -62,7 +64,11 @@ pub fn take_over(
 ) -> Result<(), Refusal> {
     let old = state.members.get(&from).ok_or_else(|| unknown("member", from))?;
     let (host, revision) = (state.host_name(&old.host), old.rendering.as_ref().map(|it| it.revision));
+    // A restored disk has no later writes to return to.
+    let restored = state.hosts.get(&old.host).and_then(|host| host.facts.restored.as_ref());
+    let is_older = restored.is_some_and(|it| it.held.contains(&from));
     let note = match old.copy.as_ref().filter(|copy| !copy.is_sealed()).and_then(|copy| copy.as_of) {
+        Some(as_of) if is_older => after_restore(meta.at.since(as_of), &host),
         Some(as_of) => failed_over(meta.at.since(as_of), &host),
         None => moved(&host),
     };
@@ -74,7 +80,9 @@ pub fn take_over(
     new.superseded = superseded.unwrap_or_default();
     let about = new.slot.to_string();
     event(state, meta, &about, &note);
-    super::left_behind::record(state, from, meta);
+    if !is_older {
+        super::left_behind::record(state, from, meta);
+    }
     Ok(())
 }
 

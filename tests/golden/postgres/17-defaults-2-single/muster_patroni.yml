@@ -44,6 +44,7 @@ postgresql:
     ssl_cert_file: /muster/tls.pem
     ssl_key_file: /muster/tls.pem
     shared_buffers: 128MB
+    wal_compression: lz4
   create_replica_methods: [muster]
   muster:
     command: /opt/patroni/bin/python -B /muster/replication/clone.py

@@ -144,11 +144,14 @@ fn all_ahead(platform: &Platform, host: &Host) -> Result<Value> {
     let set = |offset_s| hosts.iter().try_for_each(|host| COORDINATOR.set(host, offset_s));
     set(8 * HOUR_S)?;
     let followed = wait("the platform follows", SOON, || {
-        platform.cli.run(&["token", "host"])?;
-        (seconds_ahead(platform)? > 3_600).then_some(()).context("not yet")
+        ensure!(seconds_ahead(platform)? > 3_600, "not yet");
+        // This entry moves the log's time.
+        platform.cli.run(&["token", "host"])
     });
-    set(0).and(followed)?;
+    set(0).and(followed.map(drop))?;
     let begin = now_ms();
+    sleep(Duration::from_secs(10));
+    ensure!(seconds_ahead(platform)? > 3_600, "the log's time was never ahead");
     wait("the platform's time returns", 5 * SOON, || {
         (seconds_ahead(platform)? <= SAME_S).then_some(()).context("it is ahead")
     })?;

@@ -17,14 +17,25 @@ use crate::scenarios::partial_failures::site::{self, CLUSTER, Engine, GALERA, PO
 use crate::scenarios::site::{fresh_standby, place_of, shell};
 use crate::suite::{Effect, Scenario};
 
-pub const SCENARIOS: &[Scenario] = &[Scenario {
+/// The engines are in two scenarios, because together they saturate two cores.
+pub const SCENARIOS: &[Scenario] = &[
+    DATABASES,
+    Scenario {
+        name: "restored-disk-redis",
+        what: "the same for a replicated Redis with either `failover`, and for Redis Cluster",
+        images: &["redis-8"],
+        act: |platform| run(platform, &[CLUSTER, REPLICATED, MANUAL]),
+        ..DATABASES
+    },
+];
+const DATABASES: Scenario = Scenario {
     name: "restored-disk",
-    what: "the primaries' host and a replica's return from a snapshot; four engines, etcd and a volume lose nothing and recover without an operator, and a single server is reported",
+    what: "the primaries' host and a replica's return from a snapshot; PostgreSQL, etcd, Galera, S3 and a volume lose nothing and recover without an operator, and a single server is reported",
     images: IMAGES,
     effect: Effect::Spends,
-    act: run,
+    act: |platform| run(platform, &[POSTGRES, GALERA, S3]),
     ..Scenario::DEFAULT
-}];
+};
 
 /// Its primary is still the primary when its host returns.
 const MANUAL: Engine = Engine {
@@ -32,33 +43,32 @@ const MANUAL: Engine = Engine {
     settings: ", mode: replicated, replicas: 2, failover: manual",
     ..REPLICATED
 };
-const ENGINES: [Engine; 6] = [POSTGRES, GALERA, CLUSTER, REPLICATED, MANUAL, S3];
 const NOTES: &str = "  notes: { kind: app, image: 'muster/busybox:1.35', command: [sleep, '1000000'], stop: { timeout: 1s }, \
                      volumes: ['data:/data'], standby: { every: 5s } }\n";
 const SOON: Duration = Duration::from_secs(120);
 
-fn run(platform: &Platform) -> Result<Value> {
-    site::create(platform, &ENGINES, NOTES)?;
+fn run(platform: &Platform, engines: &[Engine]) -> Result<Value> {
+    site::create(platform, engines, NOTES)?;
     let first = place_of(platform, "notes")?.0;
     let single =
         format!("  single: {{ kind: redis, mode: single, place: {{ hosts: [{}] }} }}\n", first.name());
-    site::create(platform, &ENGINES, &format!("{NOTES}{single}"))?;
+    site::create(platform, engines, &format!("{NOTES}{single}"))?;
     let all: [(&str, &dyn Fn() -> Result<Value>); 2] = [
         ("primary", &|| {
             let own = place_of(platform, "notes")?.0;
-            restore(platform, &own, &own)
+            restore(platform, engines, &own, &own)
         }),
         ("replica", &|| {
             let standby = fresh_standby(platform, "notes")?.host.context("no standby")?;
-            restore(platform, &platform.testbed.host(&standby)?, &place_of(platform, "notes")?.0)
+            restore(platform, engines, &platform.testbed.host(&standby)?, &place_of(platform, "notes")?.0)
         }),
     ];
     cases::run(&all)
 }
 
 /// Restores `victim` while `leading` has the primaries.
-fn restore(platform: &Platform, victim: &Host, leading: &Host) -> Result<Value> {
-    for engine in [POSTGRES, GALERA, REPLICATED, MANUAL] {
+fn restore(platform: &Platform, engines: &[Engine], victim: &Host, leading: &Host) -> Result<Value> {
+    for engine in engines.iter().filter(|it| ![CLUSTER.name, S3.name].contains(&it.name)) {
         site::move_primary(platform, engine.name, leading)?;
     }
     let home =
@@ -69,7 +79,7 @@ fn restore(platform: &Platform, victim: &Host, leading: &Host) -> Result<Value> 
     let clients = step("writes that the snapshot lacks", || {
         shell(platform, "notes", &format!("echo new >/data/{note}"))?;
         let start = |engine| Client::start(platform, Engine { may_lose: 0, ..engine }, &home, None);
-        let clients = ENGINES.into_iter().map(start).collect::<Result<Vec<_>>>()?;
+        let clients = engines.iter().copied().map(start).collect::<Result<Vec<_>>>()?;
         for client in &clients {
             wait(client.engine.name, SOON, || longest_gap(&client.acknowledged()?, 0))?;
         }
@@ -89,12 +99,21 @@ fn restore(platform: &Platform, victim: &Host, leading: &Host) -> Result<Value> 
     let standby = platform.testbed.host(&fresh_standby(platform, "notes")?.host.context("no standby")?)?;
     let copies = exec(&standby, &["find", "/var/lib/muster/agent/copies", "-name", &note])?;
     ensure!(!copies.is_empty(), "the standby lacks {note}");
-    for engine in ENGINES {
+    for engine in engines {
         let (old, new) = (engine.member_on(&before, victim)?, &platform.service(engine.name)?.members);
         ensure!(new.iter().all(|it| it.member != old.member), "{} runs on its older data", old.slot);
         let kept: Vec<Value> = platform.cli.json(&["data", "ls", engine.name])?;
-        ensure!(kept.iter().any(|it| it["host"] == victim.name()), "{}: kept data: {kept:?}", engine.name);
+        ensure!(
+            kept.iter().any(|it| it["hosts"][0] == victim.name()),
+            "{}: kept data: {kept:?}",
+            engine.name
+        );
     }
+    ensure!(
+        status.problems.iter().all(|it| it.code != ProblemType::WritesLeftBehind),
+        "{:?}",
+        status.problems
+    );
     if place_of(platform, "single")?.0.name() == victim.name() {
         let problem =
             status.problems.iter().find(|it| it.code == ProblemType::DiskRestored).context("no problem")?;
