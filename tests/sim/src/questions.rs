@@ -28,9 +28,10 @@ pub enum Topic {
 }
 
 /// The code of a reason, its topic, and the parameter that names the hosts in question.
-const TOPICS: [(&str, Topic, Option<&str>); 9] = [
+const TOPICS: [(&str, Topic, Option<&str>); 10] = [
     ("switchover-awaits-primary", Topic::LateSwitchover, None),
     ("etcd-confirm-recovery", Topic::EtcdLost, Some("lost")),
+    ("postgres-etcd-lost", Topic::PostgresLost, Some("lost")),
     ("postgres-confirm-failover", Topic::PostgresLost, Some("lost")),
     ("mariadb-volumes-excluded", Topic::MariadbExcluded, Some("excluded")),
     ("redis-possible-primary-unresponsive", Topic::RedisOff, Some("located")),

@@ -83,6 +83,21 @@ impl EtcdCluster {
         self.rows.iter().find(|row| row.name == name)
     }
 
+    /// Whether a member is about to form a new cluster, and no host that can return has data of this one.
+    pub fn is_succeeded(&self, hosts: &[FakeHost], now: u64) -> bool {
+        let members = || {
+            let all = hosts.iter().filter(|host| !host.removed);
+            all.flat_map(|host| {
+                host.containers.iter().filter(|(_, it)| is_etcd(it)).map(move |it| (host, it))
+            })
+        };
+        let is_new =
+            |it| serves(it, now) && config(it, "initial-cluster-state") == "new" && self.row(it).is_none();
+        !self.rows.is_empty()
+            && members().any(|(_, (_, it))| is_new(it))
+            && members().all(|(host, (id, _))| host.volumes.get(id).is_none_or(|volume| !volume.data))
+    }
+
     /// Starts a member without data, and returns whether it joined. Initial members create the member list; later ones must
     /// already be in it.
     pub fn start(&mut self, container: &Container) -> Result<bool, String> {

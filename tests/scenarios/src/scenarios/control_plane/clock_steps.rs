@@ -6,6 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use muster_model::view::EventView;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -144,14 +145,15 @@ fn all_ahead(platform: &Platform, host: &Host) -> Result<Value> {
     let set = |offset_s| hosts.iter().try_for_each(|host| COORDINATOR.set(host, offset_s));
     set(8 * HOUR_S)?;
     let followed = wait("the platform follows", SOON, || {
-        ensure!(seconds_ahead(platform)? > 3_600, "not yet");
-        // This entry moves the log's time.
-        platform.cli.run(&["token", "host"])
+        for verb in ["cordon", "uncordon"] {
+            platform.cli.run(&["--yes", "host", verb, host.name()])?;
+        }
+        let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "2"])?;
+        ensure!(events.iter().any(|event| event.at.0 > now_ms() + 3_600_000), "the log's time is not ahead");
+        Ok(())
     });
-    set(0).and(followed.map(drop))?;
+    set(0).and(followed)?;
     let begin = now_ms();
-    sleep(Duration::from_secs(10));
-    ensure!(seconds_ahead(platform)? > 3_600, "the log's time was never ahead");
     wait("the platform's time returns", 5 * SOON, || {
         (seconds_ahead(platform)? <= SAME_S).then_some(()).context("it is ahead")
     })?;

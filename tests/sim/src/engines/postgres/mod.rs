@@ -155,6 +155,11 @@ impl Database {
     }
 
     fn start_etcd(&mut self, hosts: &mut [FakeHost], now: u64) -> Result<(), String> {
+        if self.etcd_cluster.is_succeeded(hosts, now) {
+            // The first Patroni with data writes `/initialize` again.
+            self.keys = Keys { initialised: self.keys.initialised, ..Keys::default() };
+            (self.etcd_cluster, self.copies) = Default::default();
+        }
         for host in hosts.iter_mut().filter(|host| host.on(now)) {
             let starting: Vec<MemberId> = host
                 .containers
