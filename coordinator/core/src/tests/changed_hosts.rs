@@ -53,8 +53,7 @@ fn a_lost_member_is_given_up_once_its_successor_has_the_data() {
 fn report_restore(world: &mut World, number: usize, held: MemberId) {
     let restored =
         RestoredDisk { mark: 9, noticed: world.now, held: [held].into(), ..RestoredDisk::default() };
-    Arc::make_mut(&mut world.state.hosts.get_mut(&host_id(number)).unwrap().facts).restored =
-        Some(restored.into());
+    Arc::make_mut(&mut world.state.hosts.get_mut(&host_id(number)).unwrap().facts).restored = Some(restored);
     world.emptied.insert(held);
     world.agents();
 }

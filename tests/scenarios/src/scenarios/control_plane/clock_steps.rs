@@ -127,8 +127,12 @@ fn starts_ahead(platform: &Platform, host: &Host) -> Result<Value> {
         all_vote(platform, 3)?;
         wait("a leader", SOON, || platform.leading_coordinator())?.unit_restart(UNIT)?;
         wait("a change", SOON, || platform.cli.run(&["token", "host"]))?;
-        let ahead_s = wait("a status", SOON, || seconds_ahead(platform))?;
-        ensure!(ahead_s <= SAME_S, "the platform's time is {ahead_s} s ahead");
+        // A coordinator shows its own time until it has read its peers' clocks. The log's time would stay ahead for a minute.
+        wait("the platform's time", SOON / 3, || {
+            let ahead_s = seconds_ahead(platform)?;
+            ensure!(ahead_s <= SAME_S, "it is {ahead_s} s ahead");
+            Ok(())
+        })?;
         wait("another leader, and a status that names the clock", SOON, || {
             ensure!(platform.leading_coordinator()?.name() != host.name(), "it leads");
             condition(&platform.status()?, host, "wrong-clock").map(drop).context("no condition")
