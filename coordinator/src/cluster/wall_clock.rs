@@ -164,6 +164,10 @@ pub async fn compare(clock: &FilteredClock, consensus: &Consensus, tls: &Tls) ->
     let (trust, pins) = (Arc::clone(tls.trust()), Arc::clone(tls.pins()));
     let tls = Tls::new(None, trust, pins, Arc::clone(&clock.machine));
     let (status, before) = (consensus.status(), Reading::of(clock.machine.as_ref()));
+    // Raft publishes its membership just after the start. Until then this coordinator would be a majority of one.
+    if status.members.is_empty() {
+        return false;
+    }
     let checks = Checks { clock_ms: Some(before.wall_ms), ..Checks::default() };
     let others =
         Vec::from_iter(status.members.iter().filter(|member| member.voter && member.node.id != status.node));
