@@ -151,6 +151,9 @@ Examples:
         service: Name,
         #[command(flatten)]
         data: DataArgs,
+        /// Do not take a last backup
+        #[arg(long)]
+        no_backup: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },

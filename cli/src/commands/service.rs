@@ -2,6 +2,7 @@
 
 mod copy;
 mod job;
+mod remove;
 pub mod revisions;
 mod start;
 mod upgrade;
@@ -11,19 +12,15 @@ use std::time::Duration;
 
 use anyhow::{Error, Result};
 use muster_model::ids::{Name, OperationId};
-use muster_model::time::Millis;
-use muster_model::view::{HostView, Liveness, OperationView, PlatformView};
 use muster_proto::control::start_operation_request::Parameter;
-use muster_proto::control::{
-    AdoptServiceRequest, RemoveServiceRequest, StartOperationRequest, UpdateImageRequest,
-};
+use muster_proto::control::{AdoptServiceRequest, StartOperationRequest, UpdateImageRequest};
 use tonic::{Code, Status};
 
 use super::{op, status};
 use crate::app::App;
 use crate::args::ServiceCommand;
 use crate::ask::Risk;
-use crate::client::{CALL_RETRY, Client, WATCH_RETRY};
+use crate::client::{CALL_RETRY, Client};
 use crate::exit::{self, Exit, Failure};
 use crate::images::{build, lookup, recipes};
 use crate::output::clean;
@@ -31,14 +28,12 @@ use crate::wait::{self, Before};
 
 /// Longest wait for new members to copy their data.
 const SCALE_WAIT: Duration = Duration::from_secs(3600);
-/// A host that is down this long is assumed not to be rebooting, so the CLI stops waiting for it during a removal.
-const DOWN_GRACE: Millis = Millis::seconds(120);
 
 pub async fn run(app: &App, command: ServiceCommand) -> Result<Exit> {
     let (question, request, wait) = match command {
         ServiceCommand::Adopt { service } => return adopt(app, &service).await,
-        ServiceCommand::Remove { service, data, wait } => {
-            return remove(app, &service, data.destroy_data, wait.detach).await;
+        ServiceCommand::Remove { service, data, no_backup, wait } => {
+            return remove::run(app, &service, data.destroy_data, no_backup, wait.detach).await;
         }
         ServiceCommand::Scale { service, members, wait } => {
             return scale(app, &service, members, wait.detach).await;
@@ -227,79 +222,4 @@ async fn adopt(app: &App, service: &Name) -> Result<Exit> {
         ));
     }
     Ok(Exit::Ok)
-}
-
-async fn remove(app: &App, service: &Name, destroy_data: bool, detach: bool) -> Result<Exit> {
-    let (risk, question) = if destroy_data {
-        (Risk::Destructive(service.as_str()), format!("Remove {service} and permanently DELETE ITS DATA?"))
-    } else {
-        (Risk::Disruptive, format!("Remove {service}? Its data is quarantined on its hosts."))
-    };
-    app.confirm(risk, &question)?;
-    let client = app.client()?;
-    let request =
-        RemoveServiceRequest { caller: client.caller(), service: service.to_string(), destroy_data };
-    client.call(CALL_RETRY, async |mut control| control.remove_service(request.clone()).await).await?;
-    if !detach {
-        watch_removal(app, &client, service).await?;
-    }
-    if app.console.is_json() {
-        app.console.json(&serde_json::json!({ "service": service, "removed": !detach }))?;
-    } else if detach {
-        app.console.note(format!("removing {service}; `muster op ls` shows the progress"));
-    } else {
-        app.console.say(format!("removed {service}; delete it from your spec file too"))?;
-    }
-    Ok(Exit::Ok)
-}
-
-/// Follows the service's latest `remove` operation, whose id the reply does not contain.
-async fn watch_removal(app: &App, client: &Client, service: &Name) -> Result<()> {
-    let all = op::fetch(client, true).await?;
-    let removal = all.iter().rev().find(|one| one.service == *service && one.kind == "remove");
-    if let Some(removal) = removal {
-        let look =
-            async |_: &OperationView| require_reachable_host(&client.status(WATCH_RETRY).await?, service);
-        let view = wait::operation(client, &app.console, removal.id, look).await?;
-        wait::require_success(&view)?;
-    }
-    Ok(())
-}
-
-/// Fails if all remaining members are on down hosts. They may never confirm the removal, so the operator has to act.
-fn require_reachable_host(view: &PlatformView, service: &Name) -> Result<()> {
-    let family =
-        view.services.iter().filter(|one| one.name == *service || one.owner.as_ref() == Some(service));
-    let left: BTreeSet<&Name> = family.flat_map(|one| &one.members).map(|member| &member.host).collect();
-    let silent =
-        |host: &&HostView| host.liveness == Liveness::Down && view.at.since(host.since) >= DOWN_GRACE;
-    let hosts = view.hosts.iter().filter(|host| left.contains(&host.name));
-    let gone: Vec<&str> = hosts.filter(silent).map(|host| host.name.as_str()).collect();
-    if left.is_empty() || gone.len() < left.len() {
-        return Ok(());
-    }
-    let message = format!("the removal of {service} is waiting for hosts that are down: {}", gone.join(", "));
-    let hint = "it completes automatically when they return; for a permanently lost host, run `muster host remove HOST`";
-    Err(Failure::new(Exit::Paused, message).code("host-down").hint(hint).into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::pages::sample;
-
-    #[test]
-    fn a_removal_is_followed_while_a_host_can_confirm_it() {
-        let mut view = sample::platform();
-        let pg = sample::name("pg-main");
-        let held = |view: &PlatformView| require_reachable_host(view, &pg).is_err();
-        view.hosts[2].since.0 -= DOWN_GRACE.0;
-        assert!(!held(&view), "h1 and h2 are up");
-        for one in view.services.iter_mut().filter(|one| one.name == pg || one.owner.as_ref() == Some(&pg)) {
-            one.members.retain(|member| member.host.as_str() == "h3");
-        }
-        assert!(held(&view));
-        view.hosts[2].since = view.at;
-        assert!(!held(&view), "it may be a reboot");
-    }
 }

@@ -8,6 +8,7 @@ mod request;
 
 use anyhow::Result;
 
+pub use self::request::last;
 use crate::app::App;
 use crate::args::BackupCommand;
 use crate::exit::Exit;

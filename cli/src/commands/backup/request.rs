@@ -25,6 +25,8 @@ use crate::progress::Progress;
 const POLL: Duration = Duration::from_millis(500);
 /// How long the platform's snapshot is waited for; it is not attempted while its container is down.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a removal waits for its backup to start.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The result of one service's backup. With `--detach` it has neither a backup nor an error.
 #[derive(Serialize)]
@@ -75,6 +77,36 @@ pub async fn back_up(app: &App, named: Vec<Name>, full: bool, detach: bool) -> R
             Err(failure(Exit::Paused, &format!("the backup of {what} failed: "), error).into())
         }
         None => Ok(Exit::Ok),
+    }
+}
+
+/// Takes a backup before a removal.
+pub async fn last(app: &App, client: &Client, service: &Name) -> Result<()> {
+    let request = RequestBackupRequest { service: service.to_string(), ..Default::default() };
+    let pending = BTreeMap::from([(service.clone(), send(client, request).await?)]);
+    let failed =
+        |error: &BackupError| failure(Exit::Paused, &format!("the last backup of {service} failed: "), error);
+    let outcomes = tokio::select! {
+        outcomes = follow_backups(app, client, pending) => outcomes?,
+        blocked = blocked(client, service) => return Err(failed(&blocked?).into()),
+    };
+    outcomes.iter().try_for_each(|outcome| {
+        outcome.error.as_ref().map_or(Ok(()), |error| Err(failed(error)))?;
+        app.console.note(summary(outcome));
+        Ok(())
+    })
+}
+
+/// Returns only if the service's backup has not started in time.
+async fn blocked(client: &Client, service: &Name) -> Result<BackupError> {
+    loop {
+        tokio::time::sleep(START_TIMEOUT).await;
+        let view = client.status(WATCH_RETRY).await?;
+        if let Some(waiting) = backups_of(&view, service)?.running.as_ref().filter(|it| it.started.is_none())
+        {
+            let message = format!("it did not start ({})", waiting.phase);
+            return Ok(BackupError { code: "backup-not-started".to_owned(), message, hint: String::new() });
+        }
     }
 }
 

@@ -4,7 +4,10 @@ mod remote;
 mod report;
 mod source;
 
+use std::time::Duration;
+
 use anyhow::Result;
+use muster_model::view::ServiceView;
 use serde_json::{Value, json};
 
 use self::remote::Remote;
@@ -12,7 +15,13 @@ use self::report::{Phase, Report};
 use crate::app::App;
 use crate::args::PostgresCommand as Step;
 use crate::ask::Risk;
+use crate::client::Client;
+use crate::console::Console;
 use crate::exit::{Exit, Failure};
+use crate::output::clean;
+
+/// How long a removal waits for the list of imports.
+const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub async fn run(app: &App, step: Step) -> Result<Exit> {
     let (client, console) = (&app.client()?, &app.console);
@@ -56,6 +65,27 @@ pub async fn run(app: &App, step: Step) -> Result<Exit> {
     Err(Failure::new(Exit::Refused, "the import cannot start; nothing was changed")
         .code("import-not-ready")
         .into())
+}
+
+/// Refuses while the service has an import: only its record can release the source's slot. A service that cannot be
+/// queried must remain removable.
+pub async fn require_none(client: &Client, console: &Console, service: &ServiceView) -> Result<()> {
+    if service.kind.as_str() != "postgres" || !service.members.iter().any(|it| it.primary && it.ready) {
+        return Ok(());
+    }
+    let (remote, request) = (Remote { client, console, service: &service.name }, json!({}));
+    let Ok(Ok(Report { name: Some(slot), database, .. })) =
+        tokio::time::timeout(LIST_TIMEOUT, remote.call("pending", &request)).await
+    else {
+        return Ok(());
+    };
+    let (service, slot, database) = (&service.name, clean(&slot), clean(&database));
+    let message =
+        format!("cannot remove {service}: an import into {database} holds the slot {slot} at its source");
+    let hint = format!(
+        "run `muster import postgres abort {service}` first; add --source-gone if the source no longer exists"
+    );
+    Err(Failure::new(Exit::Refused, message).code("import-in-progress").hint(hint).into())
 }
 
 async fn start(app: &App, remote: &Remote<'_>, mut request: Value, jobs: u8) -> Result<Report> {

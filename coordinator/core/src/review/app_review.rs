@@ -18,6 +18,8 @@ use crate::placement::agents::{ignores_a_field, is_too_old, lacks};
 use crate::placement::shared_volumes::separated;
 use crate::state::State;
 
+const APP_KIND: &str = "app";
+
 fn configurable(spec: &ServiceSpec) -> Option<&'static dyn Configurable> {
     kind(spec.kind.as_str())?.configurable()
 }
@@ -121,9 +123,11 @@ pub fn removal_refusal(state: &State, service: &Name) -> Option<String> {
     let others = state.services.iter().filter(|(name, row)| *name != service && row.removing.is_none());
     let mut others = others.filter(|(_, row)| !(is_provider && adapts_to_provider(&row.spec)));
     let (other, row) = others.find(|(_, row)| {
-        kind_of(row)
-            .and_then(|kind| kind.configurable())
-            .is_some_and(|kind| kind.requires(&row.spec).contains(service))
+        kind_of(row).is_some_and(|kind| {
+            // A catalog program's `uses` also has optional services, which the next apply drops.
+            let is_used = row.spec.kind.as_str() == APP_KIND && kind.uses(&row.spec).contains(service);
+            is_used || kind.configurable().is_some_and(|kind| kind.requires(&row.spec).contains(service))
+        })
     })?;
     if is_provider && roles::of(&row.spec) == Some(roles::LOGIN) {
         return Some(format!(
@@ -132,7 +136,7 @@ pub fn removal_refusal(state: &State, service: &Name) -> Option<String> {
         ));
     }
     Some(format!(
-        "`{other}` mounts volumes of `{service}`, logs in to it, or refers to it with `${{uses:...}}`, `oidc` or `copy_from`; \
+        "`{other}` mounts volumes of `{service}`, logs in to it, or names it in `uses`, `oidc` or `copy_from`; \
          change or remove `{other}` first"
     ))
 }

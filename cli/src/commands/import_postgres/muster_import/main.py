@@ -223,4 +223,9 @@ def abort(control: Connection, request: Json) -> Json:
     return {"database": job.database, "name": job.name, "phase": ABORTED}
 
 
-COMMANDS = {"check": run_check, "prepare": prepare, "follow": follow, "status": status, "finish": finish, "abort": abort}
+def pending(control: Connection, _request: Json) -> Json:
+    """Any import that has not ended."""
+    return next(({"database": job.database, "name": job.name} for job in record.load(control).values() if job.phase not in record.ENDED), {})
+
+
+COMMANDS = {"check": run_check, "prepare": prepare, "follow": follow, "status": status, "finish": finish, "abort": abort, "pending": pending}

@@ -58,13 +58,15 @@ fn run(platform: &Platform) -> Result<Value> {
     let repository = Repository::start(platform)?;
     apply(platform, &repository, 1)?;
     commands::wait_for(platform, SERVICE, "last")?;
-    let sum = shell(platform, "head -c 300000 /dev/urandom >/data/file && sha256sum /data/file")?;
+    shell(platform, "head -c 300000 /dev/urandom >/data/file")?;
     let first = commands::back_up(platform, SERVICE)?;
     let real = step("a new backup follows damage", || {
         repository.damage(&format!("services/{SERVICE}/{}", lineage(&first)?), "/data/")?;
         commands::failure(platform, &["backup", "verify", SERVICE])?;
         next_backup(platform, &first, "lineage")
     })?;
+    // Only the backup that the removal takes has this line.
+    let sum = shell(platform, "echo last >>/data/file && sha256sum /data/file")?;
     let empty = step("the plan for its successor names its backups", || {
         platform.cli.run(&["--yes", "service", "remove", SERVICE, "--destroy-data"])?;
         let output = apply(platform, &repository, 1)?;
