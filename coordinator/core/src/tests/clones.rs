@@ -146,3 +146,16 @@ fn a_rehearsal_has_nothing_of_production_and_ends_without_its_leader() {
         state.services.keys().all(|name| !name.as_str().contains("rehearsal"))
     });
 }
+
+#[test]
+fn an_app_that_uses_a_clone_is_not_rehearsed() {
+    let web = json!({
+        "kind": "app", "image": "web:1", "networks": ["dbnet"], "uses": ["auth-db"],
+        "jobs": { "migrate": { "command": ["migrate"], "run": "before-rollout" } },
+    });
+    let world = running(&with(with_clone(&json!({ "copy_of": "pg-main" })), &json!({ "web": web })));
+    let content = Content::Local { fingerprint: "sha256:a".to_owned(), architecture: "amd64".to_owned() };
+    let plan =
+        rehearsal::plan(&world.state, &name("web"), Pin { image: "web:2".to_owned(), content }, 7, world.now);
+    assert_eq!(plan.err(), Some(rehearsal::not_applicable(&name("web"))));
+}

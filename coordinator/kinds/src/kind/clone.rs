@@ -66,6 +66,13 @@ impl CloneSettings {
                 "write the statements, or remove it",
             );
         }
+        if let Some((database, _)) = mask.iter().find(|(_, script)| is_folded_into_comment(script)) {
+            fields.problem(
+                &format!("mask.{database}"),
+                "the script is one line, and a `--` comment disables the statements after it",
+                "write it with `|` instead of `>`, which joins the lines",
+            );
+        }
         if let Some(key) = KEYS.into_iter().find(|key| fields.has(key) && !fields.has(KEY)) {
             fields.problem(
                 key,
@@ -75,6 +82,18 @@ impl CloneSettings {
         }
         Some(Self { original: original?, refresh, mask })
     }
+}
+
+/// Whether a script of one line has a statement inside a comment.
+fn is_folded_into_comment(script: &str) -> bool {
+    let line = script.trim().to_lowercase();
+    let is_unquoted =
+        |at: &usize| ['\'', '"'].iter().all(|quote| line[..*at].matches(*quote).count().is_multiple_of(2));
+    let Some(start) = line.match_indices("--").map(|(at, _)| at).find(is_unquoted) else { return false };
+    let has = |words: &str| line[start..].contains(words);
+    let has_statement =
+        has("update ") && has(" set ") || ["delete from ", "truncate ", "drop table "].into_iter().any(has);
+    !line.contains('\n') && (start == 0 || has_statement)
 }
 
 /// Checks the original. A different version is not an error, because a major upgrade changes one service at a time.
@@ -123,4 +142,22 @@ pub fn remark(name: &Name, spec: &ServiceSpec) -> Option<String> {
     Some(format!(
         "{name}: `muster restore {original} --into {name}` replaces its data with {how} copy of {original}"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comment_that_swallows_statements_is_recognized() {
+        for folded in ["-- emails CALL mask();\n", "TRUNCATE logs; -- emails UPDATE people SET email = id;"] {
+            assert!(is_folded_into_comment(folded), "{folded}");
+        }
+        let intended = [
+            "-- emails\nUPDATE people SET email = id;\n",
+            "UPDATE people SET email = id; -- update this when needed",
+            "UPDATE people SET phone = '--'; DELETE FROM logs",
+        ];
+        assert!(!intended.into_iter().any(is_folded_into_comment));
+    }
 }

@@ -84,12 +84,15 @@ const OOM_ADJUST: &str = "PG_OOM_ADJUST_FILE";
 
 pub const PRIORITY_CORRECTION: Correction = Correction {
     code: "postgres-priorities",
-    summary: "at the memory limit the kernel kills a backend instead of Patroni or the postmaster, base copies are rate-limited, and the WAL is compressed",
+    summary: "at the memory limit the kernel kills a backend instead of Patroni or the postmaster, base copies are rate-limited, the WAL is compressed, pg_cron has workers of its own, and subscriptions tolerate a busy publisher",
     severity: Severity::Normal,
     is_in: |rendered| rendered.env.contains_key(OOM_ADJUST),
     parts: &[
         Part::Env(OOM_ADJUST),
+        Part::File("/muster/muster_postgres/converge/common.py"),
+        Part::File("/muster/muster_postgres/converge/main.py"),
         Part::File("/muster/muster_postgres/replication/clone.py"),
+        Part::File("/muster/muster_postgres/replication/guards.py"),
         Part::Text { path: "/muster/patroni.yml", old: "", new: WAL_COMPRESSION },
     ],
 };

@@ -44,7 +44,8 @@ def connect(database: str = "postgres") -> Connection:
     """A superuser's session that ignores what the database's owner has set with ALTER DATABASE."""
     settings = {
         "role": "none",
-        "search_path": "pg_catalog",
+        # The scripts of PostGIS take their path from this default. The session itself does not use it.
+        "search_path": "public",
         "client_encoding": "UTF8",
         "synchronous_commit": "local",
         "default_transaction_read_only": "off",
@@ -58,6 +59,7 @@ def connect(database: str = "postgres") -> Connection:
     }
     options = " ".join(f"-c {name}={setting}" for name, setting in settings.items())
     db = psycopg.connect("host=/run/postgresql user=postgres connect_timeout=5", dbname=database, autocommit=True, options=options)
+    db.execute("SET search_path = pg_catalog")
     if db.info.server_version >= 170000:
         db.execute("SET transaction_timeout = 0")
     return db

@@ -27,7 +27,7 @@ def wal_limit(total: int, free: int, wal: int) -> int:
 
 
 class LocalSettings:
-    """The parameters that depend on this member's disk and standbys."""
+    """The parameters that depend on this member's disk, role and standbys."""
 
     def __init__(self) -> None:
         self.limit = 0
@@ -43,6 +43,8 @@ class LocalSettings:
             self.measure()
         config = server.config()
         text = f"max_slot_wal_keep_size = '{self.limit // MIB}MB'\n"
+        # On a primary it applies to subscriptions, and a publisher that decodes a large transaction is silent for up to 30 s.
+        text += f"wal_receiver_timeout = '{5 if server.is_standby() else 60}s'\n"
         if config["slots"] and server.major() >= 17 and not server.is_standby():
             slots = ",".join(server.slot_name(name) for name in self.candidates(config))
             text += f"synchronized_standby_slots = '{slots}'\n"

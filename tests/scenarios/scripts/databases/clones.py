@@ -7,6 +7,21 @@ from lab import muster, run, sql, view
 MARKER = "planted-address"
 MASK = "UPDATE people SET email = CONCAT('user', id);"
 READ = "SELECT count(*), min(email) FROM people"
+# Data that a script cannot see, or that is easily forgotten.
+HIDDEN = rf"""CREATE ROLE analyst LOGIN PASSWORD 'of-production';
+CREATE DATABASE closed;
+\c closed
+CREATE TABLE people AS SELECT '{MARKER}';
+\c app
+ALTER DATABASE closed ALLOW_CONNECTIONS false;
+SELECT cron.schedule('marked', '0 0 1 1 *', $$SELECT '{MARKER}'$$), lo_create(0);
+INSERT INTO cron.job_run_details (return_message) VALUES ('{MARKER}');
+CREATE EXTENSION postgres_fdw;
+CREATE SERVER own FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '/run/postgresql', dbname 'app');
+CREATE USER MAPPING FOR postgres SERVER own;
+CREATE FOREIGN TABLE far (email text) SERVER own OPTIONS (table_name 'people');
+CREATE MATERIALIZED VIEW near AS TABLE far;"""
+WARNINGS = ["were dropped: closed", "1 large objects", "are empty: public.near", "1 rows of cron.job"]
 
 
 def files_with_marker(service):
@@ -19,11 +34,12 @@ def files_with_marker(service):
     return found
 
 
-def refresh_twice(original, specs, write, read):
-    """Returns with a failed third refresh."""
+def refresh_twice(original, specs, write, read, says=()):
+    """Returns after two more refreshes have failed."""
     muster(f"backup run {original}")
     assert files_with_marker(original), "the search finds nothing"
-    lab.note(muster(f"restore {original} --into staging", says="masked and rewrote app"))
+    lab.note(output := run(["sh", "-c", '"$@" 2>&1', "sh", *lab.MUSTER, "restore", original, "--into", "staging"], says="masked and rewrote app"))
+    assert all(text in output for text in ["000 rows of ", *says]), output
     assert read(READ).replace("\t", "|") == "2000|user1" and not files_with_marker("staging")
     write(f"INSERT INTO people VALUES (5000, '{MARKER}')")
     muster(f"backup run {original}")
@@ -34,8 +50,16 @@ def refresh_twice(original, specs, write, read):
     specs["staging"]["mask"] = {"app": "SELECT 1;\nUPDATE people SET id = CAST(email AS integer);"}
     lab.apply(specs)
     muster(f"restore {original} --into staging", code=4, says="failed at line 2")
+    lab.apply({**specs, "staging": {**specs["staging"], "mask": {"app": f"-- emails {MASK}\n"}}}, code=1, says="instead of `>`")
+    lab.apply({**specs, "staging": {**specs["staging"], "mask": {"app": "UPDATE people SET email = '' WHERE id < 0"}}})
+    muster(f"restore {original} --into staging", code=4, says="changed nothing")
     assert before == [member["member"] for member in lab.members("staging")] and read(READ).startswith("2001")
     lab.assert_unrecorded(MARKER)
+
+
+def jobs_run_beside_parallel_queries(url):
+    run(lab.client("sh", "-c", 'for _ in $(seq 8); do psql "$0" -c "SET debug_parallel_query = on" -c "SELECT pg_sleep(6)" & done; wait', url))
+    assert sql(url, "SELECT bool_or(status = 'succeeded'), bool_or(status = 'failed') FROM cron.job_run_details") == "t|f"
 
 
 def postgres():
@@ -45,13 +69,16 @@ def postgres():
         CREATE MATERIALIZED VIEW emails AS SELECT email FROM people; CREATE MATERIALIZED VIEW first AS SELECT min(email) FROM emails;
         CREATE STATISTICS pairs ON id, email FROM people; ANALYZE people; CREATE TABLE mails AS SELECT now();
         SELECT cron.schedule('mail', '2 seconds', 'INSERT INTO mails VALUES (now())')""")
-    lab.superuser("db", "CREATE ROLE analyst LOGIN PASSWORD 'of-production'")
-    staging = {"kind": "postgres", "members": 2, "copy_of": "db", "mask": {"app": MASK}, "extensions": [{"name": "pg_cron"}]}
-    with lab.services(other={"kind": "postgres", "mode": "single", "backup": False}, staging=staging) as specs:
+    jobs_run_beside_parallel_queries(production)
+    lab.superuser("db", HIDDEN)
+    mask = f"{MASK} DELETE FROM cron.job WHERE jobname = 'marked';"
+    staging = {"kind": "postgres", "members": 2, "copy_of": "db", "mask": {"app": mask}, "extensions": [{"name": "pg_cron"}]}
+    other = {"kind": "postgres", "mode": "single", "backup": False, "extensions": [{"name": "postgis_tiger_geocoder"}]}
+    with lab.services(other=other, staging=staging) as specs:
         url = lab.url("staging")
         # The app never sees an unmasked row.
-        with lab.background(lab.client("sh", "-c", 'until [ -e /tmp/stop ]; do echo "SELECT min(email) FROM people \\watch 0.5" | psql -At "$0"; sleep 1; done', url)) as app:
-            refresh_twice("db", specs, lambda text: sql(production, text), lambda text: sql(url, text))
+        with lab.background(lab.client("psql", production), f"BEGIN; CREATE TABLE open AS SELECT '{MARKER}';"), lab.background(lab.client("sh", "-c", 'until [ -e /tmp/stop ]; do echo "SELECT min(email) FROM people \\watch 0.5" | psql -At "$0"; sleep 1; done', url)) as app:
+            refresh_twice("db", specs, lambda text: sql(production, text), lambda text: sql(url, text), WARNINGS)
             run(lab.client("touch", "/tmp/stop"))
             lab.stop_clients()
             seen = app.stdout.read()

@@ -48,6 +48,9 @@ def refusals():
         assert not source.slots()
         step(f"start db --from {source.url}", says="is copied")
         name = view("import postgres status db")["name"]
+        timeouts = [sql(view("conn db --ca /muster/ca.pem")[part][0], "SHOW wal_receiver_timeout") for part in ("write", "read")]
+        assert timeouts == ["1min", "5s"], timeouts
+        muster("service remove db --destroy-data", code=3, says=f"holds the slot {name}")
         sql(lab.url("db", "small"), "CREATE TABLE early ()")
         refused("no longer empty")
         sql(lab.url("db", "small"), "DROP TABLE early")

@@ -32,6 +32,7 @@ def migration():
         assert connections(outside) == 2
         Path("migrate.sh").write_text(f"""if {' || '.join(probes)} || psql "$DATABASE_URL" -c "{dblink}"; then exit 9; fi
             psql "$DATABASE_URL" -c 'ALTER TABLE orders ADD total int; SELECT pg_sleep(3)'
+            psql "$DATABASE_URL" -c "SELECT cron.schedule('0 0 1 1 *', 'SELECT 1')"
             psql "$(cat /muster/db/write)" -c 'CREATE INDEX ON notes (id); SELECT pg_sleep(1)'""")
         muster("operator add ci --role deployer --services web --out ci.json")
         (job,) = view("--context ci.json deploy --rehearse")["apps"]["web"]

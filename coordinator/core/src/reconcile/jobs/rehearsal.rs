@@ -11,6 +11,7 @@ use muster_model::time::{Millis, Timestamp};
 use super::one_off::unfenced;
 use super::reason;
 use crate::facts::{backups, clones, kind_of, layout_of, prerequisites, rehearsal};
+use crate::kind::clone::CloneSettings;
 use crate::kinds::{Rehearsal, backup};
 use crate::model::backup::{Method, REHEARSAL_ROLE};
 use crate::placement::scheduler::choose;
@@ -25,7 +26,7 @@ const RENEWED: &str = "rehearsal-renewed";
 
 muster_model::reasons! {
     "rehearsal-not-applicable" fn not_applicable(app: &Name) =>
-        "{app} needs a job with `run: before-rollout`, and a PostgreSQL service in `uses`";
+        "{app} needs a job with `run: before-rollout`, and a PostgreSQL service in `uses` that is not a clone";
     "rehearsal-name-unavailable" fn name_unavailable(name: &str) => "the name `{name}` is taken or too long";
     "rehearsal-host-lost" fn host_lost(service: &Name) => "the host with the clone of {service} is down";
 }
@@ -65,8 +66,19 @@ pub fn plan(
         is_free.then_some(()).ok_or_else(|| name_unavailable(&worker))?;
         clones::latest(state, &name).map(|source| (name, source))
     };
-    let sources =
-        kind.uses(&owner.spec).into_iter().filter(is_postgres).map(source).collect::<Result<_, _>>()?;
+    let databases = Vec::from_iter(kind.uses(&owner.spec).into_iter().filter(is_postgres));
+    let is_unsaved_clone = |name: &Name| {
+        state
+            .services
+            .get(name)
+            .is_some_and(|row| CloneSettings::of(&row.spec).is_some() && !row.spec.is_backed_up())
+    };
+    if databases.iter().any(is_unsaved_clone)
+        || prerequisites::of(owner).is_none_or(|all| all.jobs.is_empty())
+    {
+        return Err(not_applicable(app));
+    }
+    let sources = databases.into_iter().map(source).collect::<Result<_, _>>()?;
     let (rehearsal, mut jobs) = (Rehearsal { number, pin, sources }, Vec::new());
     for child in kind.children(app, &owner.spec) {
         if prerequisites::of(owner).is_some_and(|all| all.jobs.contains(&child.role)) {

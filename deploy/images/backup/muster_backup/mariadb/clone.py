@@ -16,12 +16,15 @@ ISOLATE = """UPDATE mysql.global_priv
         SET Priv=JSON_SET(JSON_REMOVE(Priv, '$.auth_or'), '$.plugin', 'mysql_native_password', '$.authentication_string', 'invalid')
         WHERE (User, Host) NOT IN (('mysql', 'localhost'), ('root', 'localhost'), ('mariadb.sys', 'localhost')) AND Host<>'';
     TRUNCATE mysql.servers; UPDATE mysql.event SET status='DISABLED'; DROP TABLE IF EXISTS muster.events"""
+CHANGED_ROWS = "SELECT CONCAT(table_schema, '.', table_name), rows_changed FROM information_schema.table_statistics WHERE table_schema <> 'mysql'"
+SCHEMA_CHANGES = """SELECT SUM(variable_value) FROM information_schema.global_status
+    WHERE variable_name IN ('COM_TRUNCATE', 'COM_ALTER_TABLE', 'COM_DROP_TABLE', 'COM_DROP_DB')"""
 ERROR = re.compile(r"^ERROR \d+ \((?P<state>\w{5})\) at line (?P<line>\d+): (?P<message>.*)", re.MULTILINE)
 
 
 def prepare(config: Config, run: Run, result: Result) -> None:
     scripts: dict[str, str] = run.work["mask"]
-    with server.running(config, "--max-statement-time=0") as client:
+    with server.running(config, "--max-statement-time=0", "--userstat=1") as client:
         result.warnings += mask.uncovered(scripts, {name for (name,) in client.rows("SHOW DATABASES")} - SYSTEM_DATABASES)
         for *_, xid in client.rows("XA RECOVER FORMAT='SQL'"):
             client.rows(f"XA ROLLBACK {xid}")
@@ -29,15 +32,22 @@ def prepare(config: Config, run: Run, result: Result) -> None:
         if not scripts:
             return
         run.progress("masking")
-        for database, script in scripts.items():
-            _run_script(client, database, script)
+        result.checks += [_mask(client, database, script) for database, script in scripts.items()]
         # Histograms contain values.
         client.rows("TRUNCATE mysql.column_stats")
         run.progress("rewriting the tables")
         process.run(client.argv("mariadb-dump", "--all-databases", "--routines", "--events", "--hex-blob", "--skip-lock-tables", "--max-allowed-packet=1G",
                                 "--flush-privileges", "--default-character-set=utf8mb4", f"--result-file={DUMP}"))
     _reload(config)
-    result.checks += [f"masked and rewrote {database}" for database in scripts]
+
+
+def _mask(client: Client, database: str, script: str) -> str:
+    ((before,),) = client.rows(f"FLUSH TABLE_STATISTICS; {SCHEMA_CHANGES}")
+    _run_script(client, database, script)
+    ((after,),) = client.rows(SCHEMA_CHANGES)
+    statements = int(after) - int(before)
+    rows = {table: int(count) for table, count in client.rows(CHANGED_ROWS)}
+    return mask.summary(database, rows, [f"{statements} TRUNCATE, ALTER or DROP statements"] if statements else [])
 
 
 def _run_script(client: Client, database: str, script: str) -> None:

@@ -7,8 +7,8 @@ import subprocess
 
 from .. import mask, process
 from ..config import Config
-from ..driver import Result, Run
-from . import handover, stage
+from ..driver import Result, Run, warning
+from . import handover, leftovers, stage
 from .server import Server
 
 SYSTEM_DATABASES = ("postgres", "template1")
@@ -26,7 +26,8 @@ SELECT format('REASSIGN OWNED BY muster_mask TO %s', datdba::regrole) FROM pg_da
 DROP OWNED BY muster_mask;
 DROP ROLE muster_mask;
 """
-# Materialized views, statistics, indexes and dead rows still have the old values. A view that reads an emptied one is tried again.
+# Materialized views, statistics, indexes and dead rows still have the old values. A view that reads an emptied one is tried again,
+# and one that cannot be computed here, such as a view of a foreign table, stays empty.
 REWRITE = """
 SET search_path = pg_catalog, public;
 DO $$ DECLARE item regclass; pending regclass[] := ARRAY(SELECT oid FROM pg_class WHERE relkind = 'm' AND relispopulated); BEGIN
@@ -35,13 +36,21 @@ DO $$ DECLARE item regclass; pending regclass[] := ARRAY(SELECT oid FROM pg_clas
     FOREACH item IN ARRAY pending LOOP BEGIN
       EXECUTE pg_catalog.format('REFRESH MATERIALIZED VIEW %s', item);
       pending := pg_catalog.array_remove(pending, item);
-    EXCEPTION WHEN object_not_in_prerequisite_state THEN NULL; END; END LOOP;
+    EXCEPTION WHEN OTHERS THEN NULL; END; END LOOP;
   END LOOP;
 END $$;
 DELETE FROM pg_statistic;
 DELETE FROM pg_statistic_ext_data;
 VACUUM (FULL, ANALYZE);
 """
+POPULATED = "SELECT oid::regclass FROM pg_class WHERE relkind = 'm' AND relispopulated"
+# A session reports its statistics when it exits.
+AWAIT_EXIT = """DO $$ BEGIN WHILE EXISTS (SELECT FROM pg_stat_activity WHERE usename = 'muster_mask') LOOP
+  PERFORM pg_sleep(0.05), pg_stat_clear_snapshot(); END LOOP; END $$"""
+# Each table with its changed rows, and with what TRUNCATE and ALTER TABLE change.
+TABLES = """SELECT relid::regclass, n_tup_ins + n_tup_upd + n_tup_del,
+       concat_ws(' ', pg_relation_filenode(relid), (SELECT count(*) FROM pg_attribute WHERE attrelid = relid AND NOT attisdropped))
+FROM pg_stat_all_tables WHERE relid IN (SELECT relid FROM pg_stat_user_tables) OR relid = 'pg_largeobject'::regclass"""
 ERROR = re.compile(r"^psql:<stdin>:(?P<line>\d+): ERROR:  (?P<state>\w{5}): (?P<message>.*)", re.MULTILINE)
 
 
@@ -53,14 +62,16 @@ def prepare(config: Config, run: Run, staged: Result) -> Result:
         staged.warnings += mask.uncovered(scripts, (name for name in server.databases() if name in scripts or name not in SYSTEM_DATABASES))
         handover.isolate(server)
         server.query(FORGET_PASSWORDS)
+        if scripts:
+            staged.warnings += leftovers.drop_closed_databases(server)
         for database, script in scripts.items():
             run.progress("masking")
-            server.query(CREATE_ROLE, database)
-            _run_script(server, database, script)
+            staged.checks.append(_mask(server, database, script))
             run.progress("rewriting the tables")
-            server.query(DROP_ROLE + REWRITE, database)
-            staged.checks.append(f"masked and rewrote {database}")
+            staged.warnings += leftovers.clear(server, database) + _rewrite(server, database)
+        orphans = leftovers.orphaned_files(server) if scripts else []
         server.stop()
+        leftovers.delete(orphans)
         # After a clean shutdown, the WAL is needed for nothing. The next start records this server's settings in pg_control again.
         process.run([str(server.bindir / "pg_resetwal"), str(server.data)])
         for pattern in ("pg_wal/RECOVERY*", "pg_stat/*", "pg_stat_tmp/*"):
@@ -71,6 +82,29 @@ def prepare(config: Config, run: Run, staged: Result) -> Result:
     shutil.rmtree(server.socket)
     handover.clean(server.data)
     return staged
+
+
+def _mask(server: Server, database: str, script: str) -> str:
+    def tables() -> dict[str, tuple[int, str]]:
+        return {name: (int(rows), layout) for name, rows, layout in server.query(TABLES, database)}
+
+    server.query(CREATE_ROLE, database)
+    before = tables()
+    _run_script(server, database, script)
+    server.query(AWAIT_EXIT)
+    after = tables()
+    server.query(DROP_ROLE, database)
+    rows = {name: after[name][0] - count for name, (count, _) in before.items() if name in after}
+    altered = [name for name, (_, layout) in sorted(before.items()) if name not in after or after[name][1] != layout]
+    return mask.summary(database, rows, (f"truncated, altered or dropped {name}" for name in altered))
+
+
+def _rewrite(server: Server, database: str) -> list[str]:
+    """Returns warnings."""
+    before = {name for (name,) in server.query(POPULATED, database)}
+    server.query(REWRITE, database)
+    emptied = before - {name for (name,) in server.query(POPULATED, database)}
+    return warning(f"materialized views of {database} that could not be refreshed, and are empty", sorted(emptied))
 
 
 def _run_script(server: Server, database: str, script: str) -> None:

@@ -109,7 +109,16 @@ def reopen(config: Config, staged: Result, parameters: Mapping[str, object], rul
     assert staged.backup
     data, version = Path(config.volumes["data"], "pgdata"), staged.backup.version
     prepared = {"max_prepared_transactions": control_data(data, version)["max_prepared_xacts setting"]}
-    return Server(data, SCRATCH, bindir(version), {**config.engine.get("parameters", {}), **prepared, **parameters}, rules=rules)
+    own = {**config.engine.get("parameters", {}), **prepared}
+    with Server(data, SCRATCH, bindir(version), own) as server:
+        server.start()
+        with_cron = [name for name in server.databases() if server.query("SELECT 1 FROM pg_extension WHERE extname = 'pg_cron'", name)]
+        server.stop()
+    # Its functions and triggers fail without the library. No job runs, because the server has no background workers.
+    if with_cron and (bindir(version).parent / "lib/pg_cron.so").exists():
+        libraries = f"{own.get('shared_preload_libraries', '')},pg_cron".lstrip(",")
+        own |= {"shared_preload_libraries": libraries, "cron.database_name": with_cron[0]}
+    return Server(data, SCRATCH, bindir(version), {**own, **parameters}, rules=rules)
 
 
 def _parameters(config: Config, plan: Plan, data: Path, control: dict[str, str]) -> dict[str, object]:

@@ -17,6 +17,17 @@ from .common import Connection, Entry, Problems, Refused, connect, psycopg, valu
 CALLBACK_ATTEMPTS = 60
 
 
+def complete(parameters: Entry) -> None:
+    """Adjusts the parameters that members without this script must keep unchanged."""
+    if parameters.get("wal_receiver_timeout") == "5s":
+        # The monitor sets it by role, and this value would override that.
+        del parameters["wal_receiver_timeout"]
+    if "cron.database_name" in parameters:
+        # Parallel queries must leave a worker for each job, and for the launchers of pg_cron and of logical replication.
+        spare = int(parameters.get("max_worker_processes", 8)) - int(parameters.get("cron.max_running_jobs", 4)) - 2
+        parameters.setdefault("max_parallel_workers", max(0, spare))
+
+
 def store_settings(wanted: Entry) -> None:
     """Replaces Patroni's dynamic settings, except for an operator's pause."""
     present = server.get(f"{server.PATRONI}/config", timeout=5)
@@ -54,6 +65,7 @@ def converge(called_back: bool) -> list[str]:
     """Returns what the server refused."""
     with open("/muster/converge.json") as file:
         wanted = json.load(file)
+    complete(wanted["settings"]["postgresql"]["parameters"])
     try:
         db = connect()
     except psycopg.OperationalError:
