@@ -16,6 +16,7 @@ Examples:
   muster recover --repository https://s3.example.com/backups/prod root@203.0.113.1 root@203.0.113.2 root@203.0.113.3
   muster recover --repository https://s3.example.com/backups/prod --check     only show what can be recovered
   muster recover --repository https://s3.example.com/backups/prod             into the context's empty platform
+  muster recover --repository https://s3.example.com/backups/prod --drill --clean-up root@198.51.100.7
 
 The repository's keys and the passphrase are read from files, from MUSTER_BACKUP_ACCESS_KEY, MUSTER_BACKUP_SECRET_KEY and
 MUSTER_BACKUP_PASSPHRASE, or at a prompt. After an interruption or an error, run the same command again: it continues.")]
@@ -50,7 +51,13 @@ pub struct RecoverArgs {
     /// Start this service without its data. May be repeated
     #[arg(long, value_name = "SERVICE", value_delimiter = ',')]
     pub empty: Vec<Name>,
-    /// A rehearsal: never write to the repository, so that the original platform's backups continue
+    /// Test the recovery on spare servers, cut off from the outside, and record the result on the context's platform
+    #[arg(long, conflicts_with_all = ["check", "empty"])]
+    pub drill: bool,
+    /// After the drill, remove the copy with its data and secrets from the servers
+    #[arg(long, requires = "drill")]
+    pub clean_up: bool,
+    /// Never write to the repository. Unlike in a drill, apps and jobs run with their access to the outside
     #[arg(long)]
     pub read_only: bool,
     /// Read the repository from the first server [default: if this machine has no Docker]

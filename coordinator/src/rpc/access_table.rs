@@ -77,6 +77,7 @@ pub const ROWS: &[(&str, Rule)] = &[
     ("/muster.control.v1.Control/PlanImages", READERS),
     ("/muster.control.v1.Control/ApplyPinned", ADMINS),
     ("/muster.control.v1.Control/ReportApply", ADMINS),
+    ("/muster.control.v1.Control/ReportRecoveryDrill", ADMINS),
     ("/muster.control.v1.Control/UpdateImage", OPERATORS),
     ("/muster.control.v1.Control/TakeUpdates", ADMINS),
     ("/muster.control.v1.Control/OwnImages", OPERATORS),

@@ -546,6 +546,13 @@ impl Control for Controls {
         Box::pin(self.import(actor, request.into_inner())).await
     }
 
+    async fn report_recovery_drill(
+        &self,
+        request: Request<pb::RecoveryDrillReport>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        self.record_drill(actor(&request)?, request.into_inner()).await
+    }
+
     async fn read_secret(
         &self,
         request: Request<pb::SecretRequest>,

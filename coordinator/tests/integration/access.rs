@@ -78,12 +78,37 @@ fn expected(method: &str) -> Vec<Role> {
         ) => vec![Operator, Admin],
         (
             "muster.control.v1.Control",
-            "Apply" | "Restore" | "RecallData" | "DiscardData" | "RemoveService" | "RemoveHost"
-            | "CreateToken" | "IssueOperator" | "Operators" | "Revoke" | "RemoveCoordinator" | "RotateCa"
-            | "SaveSnapshot" | "SettleHost" | "Audit" | "ReleaseBrake" | "LiveSpec" | "AdoptService"
-            | "ApplyPinned" | "ReportApply" | "SetSecret" | "RemoveSecret" | "ReadSecret" | "ImportPlatform"
-            | "RegistryLogin" | "PlanUpgrade" | "UpgradeService" | "RegistryLogout" | "TakeUpdates"
-            | "Bundle",
+            "Apply"
+            | "Restore"
+            | "RecallData"
+            | "DiscardData"
+            | "RemoveService"
+            | "RemoveHost"
+            | "CreateToken"
+            | "IssueOperator"
+            | "Operators"
+            | "Revoke"
+            | "RemoveCoordinator"
+            | "RotateCa"
+            | "SaveSnapshot"
+            | "SettleHost"
+            | "Audit"
+            | "ReleaseBrake"
+            | "LiveSpec"
+            | "AdoptService"
+            | "ApplyPinned"
+            | "ReportApply"
+            | "SetSecret"
+            | "RemoveSecret"
+            | "ReadSecret"
+            | "ImportPlatform"
+            | "RegistryLogin"
+            | "PlanUpgrade"
+            | "UpgradeService"
+            | "RegistryLogout"
+            | "TakeUpdates"
+            | "Bundle"
+            | "ReportRecoveryDrill",
         ) => {
             vec![Admin]
         }

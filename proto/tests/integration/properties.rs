@@ -35,7 +35,7 @@ readers! {
         ImagePartRequest ImagePartReply ImageStateRequest ImageStateReply
         TunnelRequest TunnelFrame ImageBuild ImageRequest UploadImageRequest UploadImageReply
         CollectRequest CollectReply MetricsRequest MetricsReply TraceParent TraceParents;
-    control: StatusRequest View Caller SpecRequest PlanReply EventsRequest ApplyReport ApplyStep
+    control: StatusRequest View Caller SpecRequest PlanReply EventsRequest ApplyReport ApplyStep RecoveryDrillReport
         LogsRequest LogSelection ExecInput ExecBegin TerminalSize ExecOutput ExecEnd LogData
         SetSchedulingRequest RemoveHostRequest Changed StartOperationRequest Started SteerOperationRequest
         TakeUpdatesRequest OwnImagesRequest DoctorRequest ActivityRequest CancelStatementRequest

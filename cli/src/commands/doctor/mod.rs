@@ -6,6 +6,7 @@ use anyhow::Result;
 use muster_model::view::FindingView;
 use muster_proto::control::DoctorRequest;
 
+use crate::age::utc;
 use crate::app::App;
 use crate::args::DoctorArgs;
 use crate::client::{CALL_RETRY, decode};
@@ -17,7 +18,8 @@ pub async fn run(app: &App, args: &DoctorArgs) -> Result<Exit> {
         return Box::pin(bundle::write(app, file)).await;
     }
     let client = app.client()?;
-    super::status::require_current(&client.status_or_last_known(CALL_RETRY).await?)?;
+    let view = client.status_or_last_known(CALL_RETRY).await?;
+    super::status::require_current(&view)?;
     super::upgrade::require_done(&client).await?;
     let reply = client.call(CALL_RETRY, async |mut control| control.doctor(DoctorRequest {}).await).await?;
     let mut found: Vec<FindingView> = decode(&reply)?;
@@ -26,7 +28,14 @@ pub async fn run(app: &App, args: &DoctorArgs) -> Result<Exit> {
     let shown = if app.console.is_json() {
         app.console.json(&found)
     } else {
-        app.console.say(page(&found, ignored, app.console.paint))
+        let drill = view.backup.and_then(|backup| backup.passed_drill).map(|drill| {
+            format!(
+                "The last recovery drill that passed ended at {} UTC, after {}.\n",
+                utc(drill.at),
+                drill.duration_ms
+            )
+        });
+        app.console.say(drill.unwrap_or_default() + &page(&found, ignored, app.console.paint))
     };
     if found.is_empty() { shown.map(|()| Exit::Ok) } else { Ok(Exit::Changes) }
 }

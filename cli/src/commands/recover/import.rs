@@ -24,7 +24,7 @@ use crate::output::clean;
 const BATCH_BYTES: usize = 400 * 1024;
 /// How long the coordinators may take to restore the images.
 const IMAGES: Duration = Duration::from_secs(1_800);
-const NOT_PUSHED: &str = "images-not-pushed";
+pub const NOT_PUSHED: &str = "images-not-pushed";
 pub const CONTINUE: &str = "then run the same command again to continue";
 
 pub async fn call(client: &Client, step: &ImportStep) -> Result<ImportView> {

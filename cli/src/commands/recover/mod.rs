@@ -3,15 +3,18 @@
 //! The platform records how far the recovery is, so the command keeps no state and can be repeated.
 
 mod data;
+mod drill;
 mod import;
 mod page;
 mod plan;
 mod repository;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use muster_model::backup::{ImportStep, RepositoryAccess};
+use muster_model::ids::Name;
 use muster_model::spec::{BackupSpec, Repository};
 
 use self::plan::Recovery;
@@ -28,6 +31,9 @@ use crate::wait::{self, Before};
 const SETTLE: Duration = Duration::from_secs(15 * 60);
 
 pub async fn run(app: &App, args: &RecoverArgs) -> Result<Exit> {
+    if args.drill {
+        return provision::resumable(Box::pin(drill::run(app, args))).await;
+    }
     provision::resumable(Box::pin(recover(app, args))).await
 }
 
@@ -90,7 +96,9 @@ async fn read(app: &App, args: &RecoverArgs) -> Result<Recovery> {
     let secrets = repository::credentials(&app.console, args)?;
     let access = RepositoryAccess::new(&given, secrets.clone())?;
     let found = repository::read(app, args, &access).await?;
-    Recovery::new(found, (given, secrets), &args.empty, args.read_only)
+    let mut recovery = Recovery::new(found, (given, secrets), &args.empty, args.read_only || args.drill)?;
+    recovery.origin.drill = args.drill;
+    Ok(recovery)
 }
 
 /// The arguments of `platform create`, if servers are named.
@@ -122,9 +130,12 @@ async fn establish(app: &App, servers: &CreateArgs, recovery: &Recovery) -> Resu
 async fn is_imported(client: &Client, recovery: &Recovery) -> Result<bool> {
     let (present, wanted) = (client.status(CALL_RETRY).await?.platform, &recovery.export.spec.platform);
     let progress = import::call(client, &ImportStep::Status).await?;
-    let is_ours = progress
-        .origin
-        .is_some_and(|origin| origin.ancestors.iter().any(|id| recovery.origin.ancestors.contains(id)));
+    // A drill's copy can never go into production, and a drill never continues an earlier run.
+    let is_ours = progress.origin.is_some_and(|origin| {
+        !origin.drill
+            && !recovery.origin.drill
+            && origin.ancestors.iter().any(|id| recovery.origin.ancestors.contains(id))
+    });
     let (code, message) = if present != *wanted {
         ("other-platform", format!("the context is for platform {present}, but the snapshot is of {wanted}"))
     } else if progress.has_services && !is_ours {
@@ -136,15 +147,10 @@ async fn is_imported(client: &Client, recovery: &Recovery) -> Result<bool> {
     Err(Failure::new(Exit::Refused, message).code(code).hint(hint).into())
 }
 
-/// Restores the data, waits for the services, and reports.
-async fn finish(app: &App, client: &Client, recovery: &Recovery) -> Result<Exit> {
-    let console = &app.console;
-    let undeployed = import::undeployed(client, console, recovery).await?;
-    let results = data::restore(client, console, recovery, &undeployed).await?;
-    let view = client.status(CALL_RETRY).await?;
+/// Fails unless every service has its data and its image.
+fn require_restored(results: &data::Results, undeployed: &BTreeMap<Name, String>) -> Result<()> {
     let mut attempted = results.iter().filter(|(name, _)| !undeployed.contains_key(*name));
-    let failed = attempted.find_map(|(name, result)| Some((name, result.as_ref().err()?)));
-    let settled = match failed {
+    match attempted.find_map(|(name, result)| Some((name, result.as_ref().err()?))) {
         Some((name, error)) => {
             let hint = format!(
                 "fix the cause and run the same command again, choose another backup with `muster restore {name} \
@@ -154,13 +160,28 @@ async fn finish(app: &App, client: &Client, recovery: &Recovery) -> Result<Exit>
             let own = exit::hint(error).map(|own| format!("{own}\n      ")).unwrap_or_default();
             Err(failure.code(exit::code(error)).hint(own + &hint).into())
         }
-        None if !undeployed.is_empty() => Err(import::deploy_first(&undeployed).into()),
-        None => {
-            let (services, before) =
-                (recovery.export.spec.services.keys().cloned().collect(), Before::read(client).await?);
-            let settled = wait::settled(client, console, &services, &before, view.index, SETTLE).await;
-            settled.map(drop).context("the data is restored")
-        }
+        None if !undeployed.is_empty() => Err(import::deploy_first(undeployed).into()),
+        None => Ok(()),
+    }
+}
+
+/// Waits until all services are healthy.
+async fn settle(app: &App, client: &Client, recovery: &Recovery) -> Result<()> {
+    let (index, services) =
+        (client.status(CALL_RETRY).await?.index, recovery.export.spec.services.keys().cloned().collect());
+    let before = Before::read(client).await?;
+    wait::settled(client, &app.console, &services, &before, index, SETTLE).await.map(drop)
+}
+
+/// Restores the data, waits for the services, and reports.
+async fn finish(app: &App, client: &Client, recovery: &Recovery) -> Result<Exit> {
+    let console = &app.console;
+    let undeployed = import::undeployed(client, console, recovery).await?;
+    let results = data::restore(client, console, recovery, &undeployed).await?;
+    let view = client.status(CALL_RETRY).await?;
+    let settled = match require_restored(&results, &undeployed) {
+        Ok(()) => settle(app, client, recovery).await.context("the data is restored"),
+        failed => failed,
     };
     let steps = page::remaining_steps(recovery, &view);
     if console.is_json() {

@@ -79,7 +79,13 @@ impl Recovery {
             let secret = ExportedSecret { value, details: Value::Null };
             export.secrets.insert(format!("{DECLARED_SECRET_PREFIX}{name}"), secret);
         }
-        Ok(Self { export, origin: RecoveryOrigin { ancestors, snapshot, read_only }, data, is_moved, images })
+        Ok(Self {
+            export,
+            origin: RecoveryOrigin { ancestors, snapshot, read_only, drill: false },
+            data,
+            is_moved,
+            images,
+        })
     }
 
     /// Refuses to start a service empty only because its backups cannot be used.

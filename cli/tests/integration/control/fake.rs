@@ -590,6 +590,13 @@ impl Control for Fake {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }
 
+    async fn report_recovery_drill(
+        &self,
+        _: Request<muster_proto::control::RecoveryDrillReport>,
+    ) -> RpcResult<Changed> {
+        Err(Status::unimplemented("as a coordinator before 0.5.0"))
+    }
+
     async fn report_apply(&self, _: Request<muster_proto::control::ApplyReport>) -> RpcResult<Changed> {
         Err(Status::unimplemented("as a coordinator before 0.2.0"))
     }

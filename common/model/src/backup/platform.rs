@@ -11,7 +11,7 @@ use super::BackupError;
 use crate::ids::Name;
 use crate::image::query::Pin;
 use crate::spec::{BackupSpec, DEFAULT_REGION, InvalidRepository, PlatformSpec, Repository};
-use crate::time::Timestamp;
+use crate::time::{Millis, Timestamp};
 use crate::view::Diagnostic;
 
 /// The newest format of [`PlatformExport`] that this version reads and writes.
@@ -145,6 +145,23 @@ pub struct RecoveryOrigin {
     /// The source repository, if the recovered platform must never write to it, so that the original platform can continue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only: Option<String>,
+    /// The platform is the copy of a recovery drill: its members cannot reach the outside, and its schedules are held.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drill: bool,
+}
+
+/// The result of a `muster recover --drill`, as the original platform records it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecoveryDrill {
+    /// When it ended.
+    pub at: Timestamp,
+    /// How long it took.
+    pub duration_ms: Millis,
+    /// The platform snapshot that it recovered.
+    pub snapshot: String,
+    /// Why it failed; absent if it passed.
+    pub failure: Option<String>,
 }
 
 /// One call of the RPC `ImportPlatform`. A snapshot is imported in parts, because messages and log entries are limited.

@@ -62,6 +62,12 @@ pub struct PlatformBackupView {
     pub failure: Option<BackupError>,
     /// The snapshot problems that need attention.
     pub problems: Vec<BackupProblem>,
+    /// The last recovery drill that passed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub passed_drill: Option<crate::backup::RecoveryDrill>,
+    /// The last recovery drill, if it failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_drill: Option<crate::backup::RecoveryDrill>,
 }
 
 /// The instants that a restore can reach.

@@ -223,5 +223,7 @@ pub fn platform(state: &State, now: Timestamp) -> Option<PlatformBackupView> {
         requested: row.is_requested(),
         failure: row.failure.as_ref().map(|failure| failure.error.clone()),
         problems: failed.into_iter().chain(late).collect(),
+        passed_drill: row.passed_drill.clone(),
+        failed_drill: row.failed_drill.clone(),
     })
 }

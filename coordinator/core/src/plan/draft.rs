@@ -315,6 +315,10 @@ impl Draft<'_> {
         };
         let (mut rendered, guard) = (source.kind.try_render(&context)?, source.kind.stop_guard(&context));
         rendered.content = source.contents.get(rendered.image.as_str()).map(|id| (*id).to_owned());
+        // Set before the first service exists, so it is not among the hashed inputs.
+        if source.state.is_drill_copy() && !is_backup(source.spec) {
+            rendered.options.egress = false;
+        }
         for check in &mut rendered.probes {
             if !self.sends_headers
                 && let Ask::Http(ask) = &mut check.probe.ask

@@ -61,7 +61,8 @@ impl<'a> Gateways<'a> {
         let is_app = policy_of(state.services.get(state.root(&member.slot.service))?).independent_members;
         let is_rehearsal =
             crate::kinds::Rehearsal::of(&state.services.get(&member.slot.service)?.spec).is_some();
-        if !is_app || is_rehearsal || networks.any(|network| network.egress == Egress::Allow) {
+        let has_egress = !state.is_drill_copy() && networks.any(|network| network.egress == Egress::Allow);
+        if !is_app || is_rehearsal || has_egress {
             return None;
         }
         let urls = rendered

@@ -16,6 +16,7 @@ mod others;
 pub(crate) mod probes;
 pub(crate) mod routing;
 pub(crate) mod rules;
+mod secret_clients;
 pub(crate) mod secret_versions;
 pub mod secrets;
 pub mod telemetry;
@@ -33,6 +34,7 @@ use muster_model::plan::{
     Act, Ask, Attachment, Copies, FloatingAddress, Guard, HostPlan, HttpAsk, Links, MemberPlan, Once, Probe,
     Rendered, RespAsk, Run, S3Ask, S3Operation, Task, TaskKind, Telemetry, Watchdog, hash_of, mark_of,
 };
+use muster_model::spec::Egress;
 use serde::Serialize;
 
 use self::links::AllLinks;
@@ -381,7 +383,7 @@ fn networks(state: &State, host: &HostId) -> Vec<NetworkPlan> {
             blocks: blocks.of(host).to_vec(),
             remote: Vec::new(),
             mtu: spec.mesh.mtu,
-            egress: network.egress,
+            egress: if state.is_drill_copy() { Egress::Deny } else { network.egress },
         })
     });
     plans.collect()

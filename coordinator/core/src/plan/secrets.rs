@@ -6,6 +6,8 @@ use muster_model::ids::Name;
 use muster_model::spec::{declared_name, declared_secret};
 use muster_model::view::{Declaration, SecretSource, SecretView};
 
+use super::links::AllLinks;
+use super::secret_clients::Clients;
 use crate::facts::secrets::users_of;
 use crate::facts::{kind_of, secrets_of};
 use crate::kind::rotate::{self, Rotation};
@@ -17,7 +19,8 @@ use crate::state::{OperationKind, Rendering, SecretRow, Service, State};
 #[must_use]
 pub fn list(state: &State, only: Option<&Name>) -> Vec<SecretView> {
     let services = state.services.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
-    services.flat_map(|(name, service)| of_service(state, name, service)).collect()
+    let links = AllLinks::of(state);
+    services.flat_map(|(name, service)| of_service(state, &links, name, service)).collect()
 }
 
 /// The secrets of applications and routes, including those without a value or a declaration; with `only`, those that
@@ -83,7 +86,7 @@ pub fn removal_refusal(state: &State, name: &Name) -> Option<String> {
     ))
 }
 
-fn of_service(state: &State, name: &Name, service: &Service) -> Vec<SecretView> {
+fn of_service(state: &State, links: &AllLinks<'_>, name: &Name, service: &Service) -> Vec<SecretView> {
     let view = |(secret, row): (&String, &SecretRow)| {
         let rotation = rotation(service, secret);
         SecretView {
@@ -94,7 +97,10 @@ fn of_service(state: &State, name: &Name, service: &Service) -> Vec<SecretView> 
             changed: row.changed,
             stops: rotation.as_ref().is_ok_and(|rotation| rotation.stops),
             refused: rotation.is_err(),
-            rotation: rotation.map_or_else(|why| why, |rotation| rotation.clients),
+            rotation: rotation.map_or_else(
+                |why| why,
+                |rotation| rotation.clients + &Clients::of(state, links, secret).remark(),
+            ),
         }
     };
     rows(state, name, service).map(view).collect()
@@ -148,6 +154,13 @@ pub fn rotation_of(state: &State, service: &Name, which: &str) -> Result<Operati
         })?;
         rotation(row, &name)?;
         wanted.insert(name, version.to_string());
+    }
+    let links = AllLinks::of(state);
+    if let Some(app) = wanted.keys().find_map(|secret| Clients::of(state, &links, secret).not_updatable()) {
+        return Err(format!(
+            "the members of `{app}` would keep the old password, because its update is paused or on hold; \
+             see `muster status {app}`, and complete the update or roll it back first"
+        ));
     }
     let names: Vec<&str> = wanted.keys().map(String::as_str).collect();
     let why = format!("rotation requested for {}", names.join(", "));

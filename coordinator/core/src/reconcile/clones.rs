@@ -36,7 +36,7 @@ pub fn clones(state: &State, now: Timestamp) -> Vec<Command> {
 fn scheduled(state: &State, name: &Name, row: &Service, now: Timestamp) -> Option<Command> {
     let (schedule, next) =
         schedule(state, row).filter(|_| row.removing.is_none() && state.holder(name).is_none())?;
-    if next.is_some_and(|next| now < next) {
+    if state.is_drill_copy() || next.is_some_and(|next| now < next) {
         return None;
     }
     if next.is_none_or(|next| last_refresh(state, name).is_some_and(|(_, it)| it.started >= next)) {

@@ -186,6 +186,19 @@ impl Doctor<'_> {
         }
     }
 
+    fn recovery_drills(&mut self) {
+        let PlatformView { platform, at: now, backup: Some(backup), .. } = self.view else { return };
+        let fix = "run `muster recover --drill`; see docs/troubleshooting/disaster-recovery.md";
+        let age = backup.passed_drill.as_ref().map(|drill| now.since(drill.at));
+        if let Some(why) = backup.failed_drill.as_ref().and_then(|drill| drill.failure.as_ref()) {
+            let text = format!("the last recovery drill failed: {why}");
+            self.add("recovery-drill-failed", platform, text, format!("remove the cause, and {fix}"));
+        } else if age.is_none_or(|age| age > DRILL_AGE_MAX) {
+            let text = format!("no recovery drill has passed in the last {} days", DRILL_AGE_MAX.in_days());
+            self.add("no-recovery-drill", platform, text, fix);
+        }
+    }
+
     fn precautions(&mut self) {
         let PlatformView { platform, at: now, entry_points, .. } = self.view;
         for point in entry_points.iter().filter(|point| !point.managed) {
@@ -207,6 +220,7 @@ impl Doctor<'_> {
                 "run `muster drill run kill-primary`, or schedule drills; see docs/guides/drills.md",
             );
         }
+        self.recovery_drills();
         let keys = key_holders::operators(self.state).into_iter();
         if keys.filter(|key| key.role == "admin" && key.revoked.is_none() && key.expires > *now).count() < 2 {
             let fix = "run `muster operator add NAME --role admin --out FILE`, and keep that file on another machine";

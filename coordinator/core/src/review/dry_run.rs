@@ -88,6 +88,7 @@ pub fn plan(
     view.warnings.extend(crate::describe::connection::plan_warnings(state, spec));
     view.warnings.extend(muster_spec::unexpanded_variables(&catalog_review::as_written(spec)));
     catalog_review::review(state, spec, places, &mut view);
+    super::reverts::review(state, spec, now, &mut view);
     crate::describe::engine_review::review(state, spec, &mut view);
     crate::updates::review(&after, &mut view);
     view

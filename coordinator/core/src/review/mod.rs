@@ -14,6 +14,7 @@ pub mod major_upgrade;
 pub mod platform_export;
 pub mod refusals;
 pub mod restore;
+mod reverts;
 pub mod revisions;
 mod setup_review;
 mod sizing;

@@ -129,6 +129,16 @@ fn a_rotated_password_rolls_an_app_only_after_the_database_accepts_it() {
     });
     world.apply_spec(&spec(services));
     world.run_for(Millis::seconds(60));
+    let all = crate::plan::secrets::list(&world.state, None);
+    let effect = &all.iter().find(|it| it.name == "pg-main/user-app").unwrap().rotation;
+    assert!(
+        effect.ends_with("follows for web; its connection files must be read again by reads-file"),
+        "{effect}"
+    );
+    let mut held = world.state.clone();
+    held.services.get_mut(&name("web")).into_iter().for_each(|row| row.held = Some(row.revision));
+    assert!(rotation_of(&held, &name("pg-main"), "app").unwrap_err().contains("`web`"));
+    assert!(rotation_of(&held, &name("pg-main"), "probe").is_ok());
     let rolled = recreated(&mut world, |world| {
         let kind = rotation_of(&world.state, &name("pg-main"), "app").unwrap();
         world.must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None });
@@ -141,6 +151,14 @@ fn a_rotated_password_rolls_an_app_only_after_the_database_accepts_it() {
     assert_eq!(rolled, ["web"]);
     assert!(app_review::removal_refusal(&world.state, &name("pg-main")).is_some());
     assert_eq!(app_review::removal_refusal(&world.state, &name("web")), None);
+}
+
+#[test]
+fn a_service_is_in_use_without_a_reference_to_it() {
+    let mut world = World::new(3);
+    let web = json!({ "kind": "app", "image": "web:1", "networks": ["dbnet"], "uses": ["pg-main"] });
+    world.apply_spec(&spec(json!({ "pg-main": { "kind": "postgres" }, "web": web })));
+    assert!(app_review::removal_refusal(&world.state, &name("pg-main")).unwrap().contains("`web`"));
 }
 
 #[test]

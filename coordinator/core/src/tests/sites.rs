@@ -301,3 +301,41 @@ fn plan_and_whatif_say_when_a_lease_cuts_an_app_off() {
     // With the coordinators elsewhere, it only pauses.
     assert_eq!(loss(&grantors, &[]), (true, true, true));
 }
+
+#[test]
+fn the_copy_of_a_drill_has_no_egress_and_no_schedules() {
+    let jobs = json!({ "mail": { "command": ["mail"], "schedule": "0 3 * * *" } });
+    let services = json!({ "web": { "kind": "app", "image": "web:1", "egress": true, "jobs": jobs } });
+    for drill in [false, true] {
+        let mut world = empty();
+        let origin = json!({ "ancestors": ["beef"], "snapshot": "1", "read_only": "beef", "drill": drill });
+        world.state.platform_backup.recovered = Some(serde_json::from_value(origin).unwrap());
+        world.apply_spec(&super::spec(services.clone()));
+        world.run_for(Millis::seconds(30));
+        let plan = plan::published(&world.state, &world.state.members_of(&name("web"))[&1].1.host).unwrap();
+        let open = [
+            plan.members.iter().any(|member| member.rendered.options.egress),
+            plan.network.networks.iter().any(|network| network.egress == muster_model::spec::Egress::Allow),
+            world.state.services[&name("web-mail")].job.next.is_some(),
+        ];
+        assert_eq!(open, [!drill; 3]);
+    }
+}
+
+#[test]
+fn a_plan_names_the_change_that_it_reverts() {
+    let web = |replicas: u32, image: &str| {
+        super::spec(json!({ "web": { "kind": "app", "image": image, "replicas": replicas } }))
+    };
+    let mut world = empty();
+    for spec in [web(1, "web:1"), web(2, "web:1"), web(2, "web:2")] {
+        world.apply_spec(&spec);
+        world.run_for(Millis::seconds(60));
+    }
+    let reverts = |spec| {
+        Vec::from_iter(plan_of(&world, &spec).warnings.into_iter().filter(|it| it.contains("reverts")))
+    };
+    assert_eq!(reverts(web(3, "web:3")), [""; 0]);
+    let [warning] = &reverts(web(1, "web:2"))[..] else { panic!("no warning") };
+    assert!(warning.contains("`replicas`") && warning.ends_with("2m ago, in revision 2"), "{warning}");
+}

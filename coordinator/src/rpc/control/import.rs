@@ -1,4 +1,4 @@
-//! Imports another platform's snapshot into a platform without services, for `muster recover`.
+//! `muster recover`: imports another platform's snapshot into a platform without services, and records drills.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,10 +9,12 @@ use muster_core::spec::spec_file::Options;
 use muster_core::spec::validate;
 use muster_core::state::State;
 use muster_core::state::command::CommandKind;
+use muster_core::state::format::FORMAT_6;
 use muster_core::state::platform_backup::{Import, PlatformBackupChange, SecretDetails};
-use muster_model::backup::{ExportedSecret, ImportStep, ImportView, RecoveryOrigin};
+use muster_model::backup::{ExportedSecret, ImportStep, ImportView, RecoveryDrill, RecoveryOrigin};
 use muster_model::ids::Name;
 use muster_model::spec::{PlatformSpec, deployed_app};
+use muster_model::time::Millis;
 use muster_proto::control as pb;
 use muster_runtime::secret::Secret;
 use muster_runtime::simulated;
@@ -81,6 +83,32 @@ impl Controls {
             }
         }
         Ok(view(&progress(&*self.read().await?)))
+    }
+
+    pub(super) async fn record_drill(
+        &self,
+        actor: String,
+        report: pb::RecoveryDrillReport,
+    ) -> Result<Response<pb::Changed>, Status> {
+        let state = self.read().await?;
+        if state.platform.as_ref().is_none_or(|platform| platform.id != report.platform_id) {
+            return Err(errors::refused_as(
+                "other-platform",
+                "another platform saved that snapshot".to_owned(),
+            ));
+        }
+        if state.format < FORMAT_6 {
+            return Err(Status::failed_precondition("every coordinator needs Muster 0.5.0 or later"));
+        }
+        let line = |text: &str| text.replace(char::is_control, " ").chars().take(NAME_LEN_MAX).collect();
+        let change = PlatformBackupChange::Drilled(RecoveryDrill {
+            at: self.now(&state),
+            duration_ms: Millis(report.duration_ms),
+            snapshot: line(&report.snapshot),
+            failure: (!report.failure.is_empty()).then(|| line(&report.failure)),
+        });
+        let reply = self.propose(actor, report.caller, CommandKind::PlatformBackup(Box::new(change))).await?;
+        Ok(Response::new(pb::Changed { index: reply.index.0 }))
     }
 
     async fn check_import(&self, spec: PlatformSpec, pushed: BTreeSet<String>) -> Result<ImportView, Status> {

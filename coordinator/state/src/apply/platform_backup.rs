@@ -1,6 +1,6 @@
 //! Commands about platform snapshots, and their import into a new platform.
 
-use muster_model::backup::BackupError;
+use muster_model::backup::{BackupError, RecoveryDrill};
 use muster_model::spec::{PlatformSpec, Repository};
 
 use super::{Refusal, event, security, unfit};
@@ -19,6 +19,8 @@ muster_model::reasons! {
     "platform-snapshot-no-repository" fn no_repository() => "the spec has no `backup:` section";
     "platform-import-not-empty" fn not_empty() => "the platform has services; a snapshot can be imported only into an empty platform";
     "platform-import-started" fn importing(snapshot: &str) => "recovering from snapshot {snapshot}";
+    "recovery-drill-passed" fn drill_passed(snapshot: &str) => "a recovery drill with snapshot {snapshot} passed";
+    "recovery-drill-failed" fn drill_failed(why: &str) => "a recovery drill failed: {why}";
 }
 
 pub fn change(state: &mut State, change: &PlatformBackupChange, meta: LogMeta) -> Result<(), Refusal> {
@@ -26,7 +28,10 @@ pub fn change(state: &mut State, change: &PlatformBackupChange, meta: LogMeta) -
     match change {
         PlatformBackupChange::Import(part) => return import(state, part, meta),
         PlatformBackupChange::Unrestored(all) => state.platform_backup.unrestored.clone_from(all),
-        PlatformBackupChange::Request if present.is_none() => return Err(unfit(&no_repository())),
+        PlatformBackupChange::Request | PlatformBackupChange::Drilled(_) if present.is_none() => {
+            return Err(unfit(&no_repository()));
+        }
+        PlatformBackupChange::Drilled(drill) => record_drill(state, drill, meta),
         PlatformBackupChange::Request => state.platform_backup.requests += 1,
         PlatformBackupChange::Saved { repository, .. } | PlatformBackupChange::Failed { repository, .. }
             if present != Some(repository) =>
@@ -51,6 +56,7 @@ pub fn change(state: &mut State, change: &PlatformBackupChange, meta: LogMeta) -
 pub fn summary(change: &PlatformBackupChange) -> String {
     match change {
         PlatformBackupChange::Unrestored(_) => "record a restore of images".to_owned(),
+        PlatformBackupChange::Drilled(_) => "record a recovery drill".to_owned(),
         PlatformBackupChange::Request => "request a platform snapshot".to_owned(),
         PlatformBackupChange::Saved { .. } | PlatformBackupChange::Failed { .. } => {
             "record a platform snapshot".to_owned()
@@ -72,6 +78,18 @@ pub fn follow_spec(state: &mut State, before: &PlatformSpec) {
         state.platform_backup = PlatformBackup { recovered, ..PlatformBackup::default() };
         state.secrets.remove(&saved_passphrase());
     }
+}
+
+fn record_drill(state: &mut State, drill: &RecoveryDrill, meta: LogMeta) {
+    let row = &mut state.platform_backup;
+    let text = if let Some(why) = &drill.failure {
+        row.failed_drill = Some(drill.clone());
+        drill_failed(why)
+    } else {
+        (row.passed_drill, row.failed_drill) = (Some(drill.clone()), None);
+        drill_passed(&drill.snapshot)
+    };
+    event(state, meta, "platform", &text);
 }
 
 fn fail(state: &mut State, error: &BackupError, requests: u64, meta: LogMeta) {

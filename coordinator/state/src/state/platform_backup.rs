@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_model::backup::{BackupError, RecoveryOrigin};
+use muster_model::backup::{BackupError, RecoveryDrill, RecoveryOrigin};
 use muster_model::ids::Name;
 use muster_model::spec::{BACKUP_PASSPHRASE, DECLARED_SECRET_PREFIX};
 use muster_model::time::Timestamp;
@@ -36,6 +36,12 @@ pub struct PlatformBackup {
     /// By fingerprint: why an image that no host has could not be restored. Only in state format 5.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unrestored: BTreeMap<String, String>,
+    /// The last recovery drill that passed. Only in state format 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub passed_drill: Option<RecoveryDrill>,
+    /// The last recovery drill, if it failed. Only in state format 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_drill: Option<RecoveryDrill>,
 }
 
 /// A saved snapshot.
@@ -129,6 +135,8 @@ pub enum PlatformBackupChange {
     Import(Import),
     /// Sets [`PlatformBackup::unrestored`].
     Unrestored(BTreeMap<String, String>),
+    /// Records a recovery drill. Only in state format 6.
+    Drilled(RecoveryDrill),
 }
 
 /// The secret that holds the passphrase of the last snapshot. After an operator sets another one, this one re-keys the
@@ -139,6 +147,12 @@ pub fn saved_passphrase() -> String {
 }
 
 impl State {
+    /// Whether this platform is the copy that `muster recover --drill` created (ADR 66).
+    #[must_use]
+    pub fn is_drill_copy(&self) -> bool {
+        self.platform_backup.recovered.as_ref().is_some_and(|origin| origin.drill)
+    }
+
     /// Whether secrets were imported, and the spec that uses them is not applied yet.
     #[must_use]
     pub fn is_importing(&self) -> bool {

@@ -15,6 +15,7 @@ mod layers;
 mod monitoring;
 mod outages;
 mod raft;
+mod recovery_drills;
 mod schema;
 mod shutdown;
 mod updates;
@@ -46,7 +47,7 @@ struct StoredMessage {
 
 /// The examples of each package, oldest format first. A later format has only the messages that changed. In the examples of
 /// earlier formats, new fields have their defaults.
-fn packages() -> [(&'static str, Vec<Vec<Example>>); 16] {
+fn packages() -> [(&'static str, Vec<Vec<Example>>); 17] {
     [
         ("agents", vec![agents::first(), agents::second(), agents::third()]),
         ("builds", vec![builds::first()]),
@@ -60,6 +61,7 @@ fn packages() -> [(&'static str, Vec<Vec<Example>>); 16] {
         ("monitoring", vec![monitoring::first()]),
         ("outages", vec![outages::first()]),
         ("raft", vec![raft::first(), raft::second(), raft::third()]),
+        ("recovery-drills", vec![recovery_drills::first()]),
         ("shutdown", vec![shutdown::first()]),
         ("updates", vec![updates::first()]),
         ("activity", vec![activity::first()]),

@@ -83,6 +83,7 @@ pub(super) const TABLES: &[Table] = &[
     Table { scenarios: s::workloads::versions::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::backups::mariadb::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::backups::recover::SCENARIOS, prepare: s::gateway::prepare },
+    Table { scenarios: s::backups::recovery_drill::SCENARIOS, prepare: s::gateway::prepare },
     Table { scenarios: &[s::control_plane::console::CONSOLE], prepare: s::gateway::prepare },
     Table { scenarios: s::backups::postgres::SCENARIOS, prepare: s::apps::images::prepare },
     Table { scenarios: s::backups::interrupted::SCENARIOS, prepare: s::apps::images::prepare },

@@ -212,7 +212,7 @@ pub fn copies(state: &State) -> Vec<Job> {
 #[must_use]
 pub fn acme_jobs(state: &State, now: Timestamp) -> Vec<Job> {
     let mut jobs = Vec::new();
-    for (gateway, row) in gateways(state) {
+    for (gateway, row) in gateways(state).filter(|_| !state.is_drill_copy()) {
         let Some(acme) = &Settings::of(&row.spec).acme else { continue };
         let is_due = |host: &Host<'_>| {
             let fresh = note(state, &host.obtained()).is_some_and(|note| note.renew > now);

@@ -28,7 +28,9 @@ struct Entry<'a> {
 
 /// At most one command per drill, and at most one start. The drill that has been due longest is first.
 pub fn drills(state: &State, now: Timestamp) -> Vec<Command> {
-    let Some(spec) = state.spec().filter(|_| state.pins_images()) else { return Vec::new() };
+    let Some(spec) = state.spec().filter(|_| state.pins_images() && !state.is_drill_copy()) else {
+        return Vec::new();
+    };
     let command = |name: &Name, step| {
         let change = ScheduleChange { name: name.clone(), seen: state.index, step };
         Command::internal(CommandKind::DrillSchedule(Box::new(change)))

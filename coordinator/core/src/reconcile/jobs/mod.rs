@@ -151,9 +151,8 @@ impl Job<'_> {
     /// Requests a run that is due. The next time is always computed from now, so missed times lead to one run.
     fn schedule(&self) -> Vec<Act> {
         let (job, owner) = (&self.service.job, self.state.root(self.name));
-        let schedule =
-            self.policy.schedule.as_ref().filter(|_| !prerequisites::is_dormant(self.state, owner));
-        let Some(schedule) = schedule else {
+        let is_held = self.state.is_drill_copy() || prerequisites::is_dormant(self.state, owner);
+        let Some(schedule) = self.policy.schedule.as_ref().filter(|_| !is_held) else {
             return job.next.iter().map(|_| Act::Job(JobChange::Schedule(None))).collect();
         };
         let known = job.next.as_ref().filter(|next| next.schedule == schedule.as_str());

@@ -8,6 +8,7 @@ pub mod major_upgrades;
 pub mod mariadb;
 pub mod postgres;
 pub mod recover;
+pub mod recovery_drill;
 pub mod redis;
 pub mod repository;
 pub mod s3;

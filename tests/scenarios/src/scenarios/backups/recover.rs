@@ -70,10 +70,10 @@ fn observe(platform: &Platform, client: &Client, gateway: &Host) -> Result<[Stri
     })
 }
 
-fn sql(platform: &Platform, statement: &str) -> Result<String> {
+pub fn sql(platform: &Platform, statement: &str) -> Result<String> {
     platform.cli.run(&[
         "exec",
-        "db/1",
+        &platform.leader("db")?.0.slot.to_string(),
         "--",
         "psql",
         "-U",
@@ -86,7 +86,7 @@ fn sql(platform: &Platform, statement: &str) -> Result<String> {
 }
 
 /// Builds an image with a content of its own on the operator's machine, and runs a command there.
-fn with_image(platform: &Platform, name: &str, arguments: &[&str]) -> Result<()> {
+pub fn with_image(platform: &Platform, name: &str, arguments: &[&str]) -> Result<()> {
     let (builder, directory) = (Builder::start(platform.testbed.config())?, tempfile::tempdir()?);
     let base = builder.image_id(platform.testbed.config(), "busybox")?;
     fs::write(
@@ -139,10 +139,15 @@ fn set_up(platform: &Platform, repository: &Repository, gateway: &Host) -> Resul
 pub fn start_over(platform: &Platform, repository: &mut Repository, hosts: usize) -> Result<Platform> {
     // Its address goes away with the hosts' network.
     repository.stop();
+    let empty = with_empty_hosts(platform, hosts)?;
+    repository.resume().map(|()| empty)
+}
+
+/// Replaces all hosts with empty ones.
+pub fn with_empty_hosts(platform: &Platform, hosts: usize) -> Result<Platform> {
     // A host has no route to the package mirrors, so it cannot build images.
     let testbed = seeded_testbed(platform)?;
     testbed.up(hosts)?;
-    repository.resume()?;
     // The CLI installs the binaries that are beside its own file, not beside a link to it.
     let muster = collect_binaries(&testbed)?.join("muster");
     fs::remove_file(&muster)?;

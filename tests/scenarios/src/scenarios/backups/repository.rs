@@ -23,16 +23,23 @@ pub struct Repository {
     script: PathBuf,
     address: SocketAddr,
     server: Option<Child>,
+    /// Receives an entry for each request.
+    audit: Option<SocketAddr>,
 }
 
 impl Repository {
     /// Starts it with an empty bucket.
     pub fn start(platform: &Platform) -> Result<Self> {
+        Self::start_with_audit(platform, None)
+    }
+
+    /// The same, with a webhook for MinIO's audit log.
+    pub fn start_with_audit(platform: &Platform, audit: Option<SocketAddr>) -> Result<Self> {
         let address = TcpListener::bind((platform.testbed.machine_address(), 0))?.local_addr()?;
         let dir = tempfile::Builder::new().prefix("muster-repository-").tempdir_in("/var/tmp")?;
         fs::write(dir.path().join("passphrase"), "correct horse battery staple")?;
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../programs/backup/repository");
-        let mut repository = Self { dir, script, address, server: None };
+        let mut repository = Self { dir, script, address, server: None, audit };
         repository.resume()?;
         Ok(repository)
     }
@@ -42,6 +49,10 @@ impl Repository {
         let log = File::create(self.file("server.log"))?;
         let mut command = Command::new(&self.script);
         command.arg(self.dir.path()).args([self.address.ip().to_string(), self.address.port().to_string()]);
+        if let Some(audit) = self.audit {
+            command.env("MINIO_AUDIT_WEBHOOK_ENABLE", "on").env("NO_PROXY", "*");
+            command.env("MINIO_AUDIT_WEBHOOK_ENDPOINT", format!("http://{audit}/"));
+        }
         self.server = Some(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?);
         wait("the repository responds", Duration::from_secs(180), || {
             let mut curl = Command::new("curl");

@@ -33,6 +33,11 @@ impl Receiver {
         Self::start(address, smtp)
     }
 
+    /// Records the source address of each connection.
+    pub fn connections(address: Ipv4Addr) -> Result<Self> {
+        Self::start(address, |stream| Ok(stream.peer_addr()?.ip().to_string()))
+    }
+
     fn start(address: Ipv4Addr, serve: fn(&TcpStream) -> Result<String>) -> Result<Self> {
         let listener = TcpListener::bind((address, 0))?;
         let mut receiver = Self {
