@@ -25,6 +25,8 @@ COPY fixes fixes
 RUN set -eu; \
     cd "$(go list -m -f '{{.Dir}}' github.com/minio/minio)"; \
     replace() { sed -i -E "s/^(func (\(\w+ \*?$2\) )?)($3\()/\1upstream\u\3/" "cmd/$1"; }; \
+    replace admin-handlers-users.go adminAPIHandlers SetGroupStatus; \
+    replace admin-handlers-users.go adminAPIHandlers SetUserStatus; \
     replace auth-handler.go '' checkRequestAuthTypeWithVID; \
     replace bucket-policy.go '' getConditionValues; \
     replace common-main.go '' initConsoleServer; \

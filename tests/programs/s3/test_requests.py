@@ -438,6 +438,23 @@ class Requests(Servers):
         self.upload_form(s3, "form", {SEALED_KEY: "x"})
         self.assertEqual(read(s3, "form"), b"content")
 
+    def test_headers_that_change_an_upload_need_a_signature(self) -> None:
+        s3 = self.service(1)[0].s3
+        url = f"{s3.meta.endpoint_url}/{BUCKET}/key"
+        key = {"X-Amz-Server-Side-Encryption-Customer-Algorithm": "AES256",
+               "X-Amz-Server-Side-Encryption-Customer-Key": base64.b64encode(bytes(32)).decode(),
+               "X-Amz-Server-Side-Encryption-Customer-Key-MD5": "cLyPS3KoaSFGi/joRB3OUQ=="}
+        requests = [Request(presigned(s3, "key"), {"X-Amz-Tagging": "a=b"}), Request(url, {}).signed().adding({"X-Amz-Meta-Owner": "b"}),
+                    Request(url, {"X-Amz-Replication-Status": "REPLICA"}).signed(), Request(url, key).signed()]
+        self.assertEqual(([request.send().status for request in requests], read(s3, "key")), ([403, 403, 501, 400], 404))
+
+    def test_disabling_needs_its_own_permission(self) -> None:
+        s3 = self.service(1)[0].s3
+        user = user_with(s3, {"Effect": "Allow", "Action": ["admin:EnableUser", "admin:EnableGroup"]})
+        denied = [Request(f"{s3.meta.endpoint_url}/minio/admin/v3/{call}=nobody&status={status}", {}).signed(user=user).send().status == 403
+                  for call in ("set-user-status?accessKey", "set-group-status?group") for status in ("enabled", "disabled")]
+        self.assertEqual(denied, [False, True] * 2)
+
     def test_an_old_signature_stores_nothing(self) -> None:
         s3 = self.service(1)[0].s3
         upload = with_trailer(f"{s3.meta.endpoint_url}/{BUCKET}/late").adding({"X-Amz-Date": "20200101T000000Z"})

@@ -1,7 +1,8 @@
 // Package cmd holds Muster's fixes to MinIO. The Dockerfile adds these files to MinIO's package of the same name, and gives
 // the functions that they replace the prefix "upstream".
 //
-// This file refuses the requests that MinIO does not handle safely. The proxies have the same rules (kinds/s3/filter.cfg).
+// This file refuses the requests that MinIO does not handle safely. The proxies have the gravest of these rules too
+// (kinds/s3/filter.cfg).
 package cmd
 
 import (
@@ -44,14 +45,24 @@ func checkRequest(r *http.Request) *APIError {
 		// MinIO checks the date of every other signed request. This one could be replayed with any content.
 		skewed := errorCodes.ToAPIErr(ErrRequestTimeTooSkewed)
 		return &skewed
-	case len(r.Header.Values("X-Amz-Copy-Source")) > 0 && signatureOmits(r, "x-amz-copy-source"):
-		// SN-2026-011
-		return denied("The header x-amz-copy-source must be signed.")
 	case hasReplicationField(r.Header) || hasReplicationField(query):
-		// CVE-2026-34204
+		// CVE-2026-34204, SN-2026-008
 		return disabled("MinIO replication")
 	}
+	for name := range r.Header {
+		// SN-2026-011
+		if name = strings.ToLower(name); needsSignature(name) && signatureOmits(r, name) {
+			return denied("The header " + name + " must be signed.")
+		}
+	}
 	return nil
+}
+
+// needsSignature exempts the headers that MinIO ignores, that the signature covers otherwise, or that can only fail a request.
+func needsSignature(header string) bool {
+	name, found := strings.CutPrefix(header, "x-amz-")
+	exempt := []string{"acl", "cf-id", "content-sha256", "date", "sdk-checksum-algorithm", "user-agent"}
+	return found && !slices.Contains(exempt, name) && !strings.HasPrefix(name, "checksum-")
 }
 
 func hasCurrentDate(r *http.Request) bool {
@@ -80,7 +91,7 @@ func hasReplicationField(fields map[string][]string) bool {
 
 func isReplicationField(name string) bool {
 	name = strings.ToLower(name)
-	return strings.HasPrefix(name, "x-minio-replication-") || strings.HasPrefix(name, "x-minio-source-")
+	return strings.HasPrefix(name, "x-minio-replication-") || strings.HasPrefix(name, "x-minio-source-") || name == "x-amz-replication-status"
 }
 
 // PutObjectExtractHandler is disabled because of CVE-2026-40344.
