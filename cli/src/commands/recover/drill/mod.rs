@@ -47,7 +47,7 @@ pub async fn run(app: &App, args: &RecoverArgs) -> Result<Exit> {
     match record(app, &recovery, &report).await {
         Ok(()) => report.is_recorded = true,
         Err(error) => {
-            console.note(format!("warning: the result is not recorded: {}", exit::describe(&error)))
+            console.note(format!("warning: the result is not recorded: {}", exit::describe(&error)));
         }
     }
     // The operator is about to push images to the copy.

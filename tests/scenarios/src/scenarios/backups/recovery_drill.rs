@@ -70,6 +70,8 @@ const ENGINES: &str = r#"  rows: { kind: mariadb, mode: single }
 "#;
 const ROWS: &str = "select count(*), md5(string_agg(note, ',' order by id)) from orders";
 
+type Case = fn(&Site) -> Result<Value>;
+
 struct Site {
     original: Platform,
     /// The original's, and then the spare ones.
@@ -282,7 +284,7 @@ fn signing_keys(text: &str) -> Result<String> {
 
 fn run(platform: &Platform) -> Result<Value> {
     let site = &step("the original, and three spare hosts", || Site::start(platform))?;
-    let all: [(&str, fn(&Site) -> Result<Value>); 3] =
+    let all: [(&str, Case); 3] =
         [("failover", during_a_failover), ("damaged", with_a_damaged_backup), ("engines", of_all_engines)];
     let samples = cases::run(&all.map(|(name, case)| (name, move || case(site))))?;
     site.original.testbed.down(false, false).map(|()| samples)
