@@ -70,15 +70,25 @@ pub async fn run(app: &App, step: Step) -> Result<Exit> {
 /// Refuses while the service has an import: only its record can release the source's slot. A service that cannot be
 /// queried must remain removable.
 pub async fn require_none(client: &Client, console: &Console, service: &ServiceView) -> Result<()> {
-    if service.kind.as_str() != "postgres" || !service.members.iter().any(|it| it.primary && it.ready) {
+    if service.kind.as_str() != "postgres" {
         return Ok(());
     }
     let (remote, request) = (Remote { client, console, service: &service.name }, json!({}));
-    let Ok(Ok(Report { name: Some(slot), database, .. })) =
-        tokio::time::timeout(LIST_TIMEOUT, remote.call("pending", &request)).await
-    else {
+    let found = match service.members.iter().any(|it| it.primary && it.ready) {
+        true => tokio::time::timeout(LIST_TIMEOUT, remote.call("pending", &request))
+            .await
+            .ok()
+            .and_then(Result::ok),
+        false => None,
+    };
+    let Some(Report { name, database, .. }) = found else {
+        console.note(format!(
+            "warning: cannot check whether {} has an import; if it has one, drop its slot at the source: see docs/guides/move-postgres.md",
+            service.name
+        ));
         return Ok(());
     };
+    let Some(slot) = name else { return Ok(()) };
     let (service, slot, database) = (&service.name, clean(&slot), clean(&database));
     let message =
         format!("cannot remove {service}: an import into {database} holds the slot {slot} at its source");

@@ -4,11 +4,12 @@ mod report;
 mod routes;
 mod spares;
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use anyhow::Result;
-use muster_model::time::{Millis, Timestamp};
+use muster_model::time::Timestamp;
 use muster_proto::control::RecoveryDrillReport;
+use muster_runtime::clock::SystemClock;
 
 use self::report::{Phase, Report};
 use self::spares::Spares;
@@ -19,6 +20,7 @@ use crate::args::{CreateArgs, Globals, RecoverArgs};
 use crate::ask::Risk;
 use crate::client::CALL_RETRY;
 use crate::exit::{self, Exit, Failure};
+use crate::output::clean;
 
 pub async fn run(app: &App, args: &RecoverArgs) -> Result<Exit> {
     if args.hosts.is_empty() && args.local.is_none() {
@@ -26,8 +28,7 @@ pub async fn run(app: &App, args: &RecoverArgs) -> Result<Exit> {
         return Err(Failure::new(Exit::Usage, "a drill needs spare servers").hint(hint).into());
     }
     let console = &app.console;
-    let started = Timestamp(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?);
-    let mut report = Report::new(started);
+    let mut report = Report::new(Timestamp(SystemClock::shared().now_ms()));
     let recovery = timed(&mut report, Phase::Repository, Box::pin(super::read(app, args))).await?;
     console.note(page::found(&recovery, console.err_paint));
     let mut result = require_backups(&recovery);
@@ -68,7 +69,7 @@ pub async fn run(app: &App, args: &RecoverArgs) -> Result<Exit> {
 async fn timed<T>(report: &mut Report, phase: Phase, work: impl Future<Output = T>) -> T {
     let start = Instant::now();
     let result = work.await;
-    report.phases.push((phase, Millis(start.elapsed().as_millis().try_into().unwrap_or(u64::MAX))));
+    report.phases.push((phase, start.elapsed().into()));
     result
 }
 
@@ -86,13 +87,13 @@ fn require_backups(recovery: &Recovery) -> Result<()> {
     Ok(())
 }
 
+/// A backup can reuse damaged data until a verification has found it.
 fn not_restored(service: &str, code: &str, why: &str) -> Failure {
-    Failure::new(
-        Exit::Error,
-        crate::output::clean(&format!("the data of {service} cannot be restored: {why}")),
-    )
-    .code(crate::output::clean(code))
-    .hint(format!("run `muster backup run --full {service}` on the original, and repeat the drill"))
+    let message = clean(&format!("the data of {service} cannot be restored: {why}"));
+    let hint = format!(
+        "on the original, run `muster backup verify {service}` and `muster backup run {service}`; then repeat the drill"
+    );
+    Failure::new(Exit::Error, message).code(clean(code)).hint(hint)
 }
 
 async fn create(copy: &App, servers: &CreateArgs, recovery: &Recovery, spares: &Spares) -> Result<()> {

@@ -114,7 +114,10 @@ async fn send(copy: &App, view: &PlatformView, routes: &mut [&mut Route]) -> Res
 
 pub fn require_served(routes: &[Route]) -> Result<()> {
     let Some(route) = routes.iter().find(|route| !route.is_served()) else { return Ok(()) };
-    let hint = format!("see `muster logs {}` on the copy; it cannot reach the internet", route.service);
+    let hint = format!(
+        "read `muster logs {}` on the copy, which a drill without --clean-up keeps; the copy cannot reach the internet",
+        route.service
+    );
     let message = format!("the request for {} failed: {}", route.url(), route.outcome());
     Err(Failure::new(Exit::Error, message).code("route-failed").hint(hint).into())
 }
