@@ -30,6 +30,7 @@ RUN set -eu; \
     replace auth-handler.go '' checkRequestAuthTypeWithVID; \
     replace bucket-policy.go '' getConditionValues; \
     replace common-main.go '' initConsoleServer; \
+    replace erasure-healing.go erasureObjects HealObject; \
     replace erasure-object.go erasureObjects getObjectFileInfo; \
     replace metacache-walk.go xlStorage WalkDir; \
     replace object-handlers.go objectAPIHandlers PutObjectExtractHandler; \

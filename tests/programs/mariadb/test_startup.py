@@ -2,11 +2,12 @@
 import contextlib
 import io
 import json
+import signal
 from unittest import mock
 
 import fakes
 from fakes import AT, NODE_A, OTHER, OURS, peer
-from muster_mariadb import commands
+from muster_mariadb import commands, pacing
 from muster_mariadb.protocol import NIL_UUID
 from muster_mariadb.startup import BOOTSTRAP, Startup
 
@@ -71,3 +72,24 @@ class Starting(fakes.MemberTest):
         self.patch("muster_mariadb.config.SERVER_OPTIONS", self.root / "cnf").write_text('wsrep-provider-options="gcache.size=128M;x=y"\n')
         self.peers = {"b": peer(bytes=5 << 30)}
         self.assertEqual(self.startup.grow_gcache(), ["--wsrep-provider-options=gcache.size=1024M;x=y"])
+
+
+class Pacing(fakes.MemberTest):
+    def test_an_urgent_transfer_has_no_limit(self):
+        two = {"b": peer(bytes=1 << 50), "c": peer(synced=False)}
+        self.assertEqual(pacing.rate("1", two), (1 << 50) // 3600)
+        self.assertEqual([pacing.rate("2", two), pacing.rate("1", {"b": peer(), "c": peer(primary=False)})], [None, None])
+
+    def test_a_fast_receiver_is_held_to_the_limit(self):
+        limit, begin, signals = 10 << 20, self.now, []
+
+        def received(_):
+            if signals.count(signal.SIGCONT) == 100:
+                raise FileNotFoundError
+            return signals.count(signal.SIGCONT) * (4 << 20) + (self.now > begin) * (4 << 20)
+
+        self.patch("muster_mariadb.pacing.received", received)
+        self.patch("os.kill", lambda _, number: signals.append(number))
+        pacing.hold(1, limit)
+        self.assertEqual(signals, [signal.SIGSTOP, signal.SIGCONT] * 100)
+        self.assertAlmostEqual(self.now - begin, 40, delta=1)

@@ -169,7 +169,7 @@ impl Kind for Mariadb {
         if defaults_1::runs_image_supervisor(Settings::of(spec).defaults) {
             &[render::DONOR]
         } else {
-            &[supervisor::PACKAGE, render::DONOR, supervisor::SYNCED_INSTALL]
+            &[supervisor::PACKAGE, render::DONOR, supervisor::SYNCED_INSTALL, supervisor::PACED_TRANSFERS]
         }
     }
 

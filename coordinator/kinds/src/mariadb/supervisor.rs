@@ -34,6 +34,7 @@ const SCRIPTS: &[(&str, &str)] = scripts![
     "muster_mariadb/maintenance.py",
     "muster_mariadb/member.py",
     "muster_mariadb/monitor.py",
+    "muster_mariadb/pacing.py",
     "muster_mariadb/peers.py",
     "muster_mariadb/pressure.py",
     "muster_mariadb/protocol.py",
@@ -67,6 +68,17 @@ pub const SYNCED_INSTALL: Correction = Correction {
         rendered.files.iter().any(|file| file.path == SERVER_SCRIPT && file.content.contains(SYNC_ALL))
     },
     parts: &[Part::Text { path: SERVER_SCRIPT, old: "sync(staging)", new: SYNC_ALL }],
+};
+
+const MEMBER_SCRIPT: &str = "/muster/scripts/muster_mariadb/member.py";
+const PACING_SCRIPT: &str = "/muster/scripts/muster_mariadb/pacing.py";
+
+pub const PACED_TRANSFERS: Correction = Correction {
+    code: "mariadb-paced-transfers",
+    summary: "a full state transfer is rate-limited, so it leaves the other members capacity for their clients",
+    severity: Severity::Normal,
+    is_in: |rendered| rendered.files.iter().any(|file| file.path == PACING_SCRIPT),
+    parts: &[Part::File(PACING_SCRIPT), Part::File(MEMBER_SCRIPT)],
 };
 
 fn extends_image_script(rendered: &Rendered) -> bool {

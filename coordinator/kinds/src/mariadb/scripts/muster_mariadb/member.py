@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from . import config, endpoints, handover, maintenance, server
+from . import config, endpoints, handover, maintenance, pacing, server
 from .log import log
 from .monitor import Monitor
 from .protocol import POLL_INTERVAL
@@ -43,6 +43,7 @@ def run(volume: Volume, form: bool) -> int:
     if state.cluster:
         repeat(lambda: maintenance.watch_peers(state, volume))
         repeat(lambda: handover.check_disk(state, volume))
+        repeat(lambda: pacing.step(volume))
     return supervise(state, process)
 
 
