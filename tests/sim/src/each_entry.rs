@@ -8,6 +8,7 @@ use muster_model::ids::{MemberId, Slot};
 use crate::engines::NATS;
 use crate::operators;
 use crate::oracle::unfinished;
+use crate::restores::Quarantine;
 use crate::spec::Platform;
 use crate::world::{World, name};
 
@@ -66,11 +67,17 @@ fn replace(world: &mut World, service: &str) -> Result<(), String> {
         world.state.members_of(&name(service)).into_values().next().map(|(id, row)| (row.slot.clone(), id))
     };
     let (slot, before) = first(world).ok_or("it has no members")?;
+    world.hosts.iter_mut().for_each(|host| host.quarantine = Some(Quarantine::new()));
     let kind = OperationKind::Replace { slot: slot.index, confirm_lost: false };
     world.enter(CommandKind::StartOperation { service: name(service), kind, seen: None });
     until_converged(world)?;
     if first(world).is_some_and(|(_, now)| now != before) {
-        return Ok(());
+        let is_kept = world.hosts.iter().flat_map(|host| &host.quarantine).any(|it| it.contains_key(&before));
+        return if is_kept {
+            Err(format!("the directory of member {before} is left behind"))
+        } else {
+            Ok(())
+        };
     }
     let last = world.state.events.iter().rev().take(12).rev();
     let history: String =
@@ -82,6 +89,7 @@ fn until_converged(world: &mut World) -> Result<(), String> {
     let (begun, mut converged_since, mut missing) = (world.now, None, String::new());
     while world.now < begun + LIMIT {
         world.tick()?;
+        check_purges(world)?;
         if world.now.is_multiple_of(5_000) {
             operators::intervene(world, begun);
         }
@@ -92,4 +100,21 @@ fn until_converged(world: &mut World) -> Result<(), String> {
         }
     }
     Err(format!("not within {LIMIT} ms: {missing}"))
+}
+
+/// A replaced member's directory may be deleted only while every member really has the data.
+fn check_purges(world: &World) -> Result<(), String> {
+    let has_data = |id| world.hosts.iter().any(|host| host.volumes.get(&id).is_some_and(|it| it.data));
+    for purge in world.state.purges.values().flatten() {
+        let operation = world.state.operations.values().find(|it| it.in_sync == Some(purge.member));
+        let operation =
+            operation.ok_or_else(|| format!("member {} was not replaced in sync", purge.member))?;
+        if let Some((id, _)) = world.state.members.of(&operation.service).find(|(id, _)| !has_data(*id)) {
+            return Err(format!(
+                "the directory of member {} is deleted while {id} has no data",
+                purge.member
+            ));
+        }
+    }
+    Ok(())
 }

@@ -106,6 +106,7 @@ pub const ALL: &[(&str, Reconciler)] = &[
     ("drain", Reconciler::Timed(hosts::drain::drain)),
     ("maintenance", Reconciler::Timed(hosts::maintenance::maintenance)),
     ("spread", Reconciler::Timed(members::spread::spread)),
+    ("replaced-data", Reconciler::Timed(members::replaced_data::replaced_data)),
     ("repair", Reconciler::Timed(members::repair::repair)),
     ("rollout", Reconciler::OnChange(operations::rollout::rollout)),
     ("asked", Reconciler::Timed(operations::pending_restart::asked)),

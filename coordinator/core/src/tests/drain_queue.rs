@@ -1,11 +1,15 @@
 //! The order in which drains and maintenance move primaries and members.
 
+use muster_model::plan::Quarantined;
 use muster_model::view::Scheduling;
+use muster_property::committed;
 
 use super::families::{begins, world_of};
+use super::outages::fixture;
 use super::*;
 use crate::reconcile::queued_moves;
 use crate::state::OperationKind;
+use crate::state::format::{FORMAT_6, decode_state, encode_state};
 
 const DATABASES: [&str; 2] = ["auth-db", "pg-main"];
 
@@ -14,6 +18,7 @@ fn vacating(scheduling: Scheduling) -> World {
     let postgres = serde_json::json!({ "kind": "postgres" });
     let mut world = world_of(3, serde_json::json!({ "auth-db": postgres, "pg-main": postgres }));
     world.join(4);
+    world.must(CommandKind::RaiseFormat { to: FORMAT_6 });
     for service in DATABASES.map(name) {
         let members = world.state.members_of(&service);
         let (id, _) = members.values().find(|(_, row)| row.host == host_id(1)).unwrap();
@@ -105,4 +110,44 @@ fn a_copy_that_is_paused_or_stuck_loses_its_turn() {
         change(&mut world, id);
         assert_eq!(begins(&world, "drain"), ["pg-main: replace"]);
     }
+}
+
+/// Whether the directory of the first replaced member is deleted, if `meanwhile` happens during its copy.
+fn deletes_replaced_directory(meanwhile: impl FnOnce(&mut World, MemberId)) -> bool {
+    let (mut world, id) = copying();
+    let member = world.operation(id.0).in_sync.unwrap();
+    let new = world.operation(id.0).awaited_member();
+    let peer = world.state.members.of(&name("auth-db")).find(|(id, _)| Some(*id) != new && *id != member);
+    let peer = peer.unwrap().0;
+    meanwhile(&mut world, peer);
+    world.run_until("its end", |state| state.operations[&id].outcome.is_some());
+    let (since, volumes) = (Timestamp(7), Vec::new());
+    let found = Quarantined { member, since, slot: None, foreign: false, bytes: 1, volumes, seal: None };
+    world.report(1, |facts| facts.quarantine.push(found));
+    world.rounds(5);
+    world.state.purges.get(&host_id(1)).is_some_and(|all| all.iter().any(|it| it.member == member))
+}
+
+#[test]
+fn a_replaced_directory_is_deleted_only_if_the_peers_ran_throughout() {
+    assert!(deletes_replaced_directory(|_, _| ()));
+    assert!(!deletes_replaced_directory(|world, peer| {
+        let now = world.now;
+        world.state.members.get_mut(peer).unwrap().last_start.as_mut().unwrap().first_seen = now;
+    }));
+}
+
+#[test]
+fn the_directory_of_a_member_that_was_not_in_sync_is_kept() {
+    let mut world = vacating(Scheduling::Cordoned);
+    let service = name("auth-db");
+    let (id, row) = world.state.members.of(&service).find(|(_, row)| row.host == host_id(2)).unwrap();
+    let kind = OperationKind::Replace { slot: row.slot.index, confirm_lost: false };
+    let operation = world.must(CommandKind::StartOperation { service, kind, seen: None }).operation.unwrap();
+    let bytes = committed(&fixture("state-6-replacement.json"), || encode_state(&world.state));
+    assert!(decode_state(&bytes).unwrap().operations.values().any(|it| it.in_sync.is_some()));
+    assert_eq!(world.operation(operation.0).in_sync, Some(id));
+    world.down(2);
+    world.run_until("its removal", |state| state.operations[&operation].todo.is_empty());
+    assert_eq!(world.operation(operation.0).in_sync, None);
 }

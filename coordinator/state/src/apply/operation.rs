@@ -14,9 +14,9 @@ use super::{
 use crate::model::drill::{DrillProgress, DrillStep};
 use crate::model::procedure::{OPERATOR_CONFIRMATION, ProcedureProgress};
 use crate::state::command::{Act, Advance, LogMeta, Rejected, TaskDraft, Verb};
-use crate::state::format::{FORMAT_4, FORMAT_5};
+use crate::state::format::{FORMAT_4, FORMAT_5, FORMAT_6};
 use crate::state::{
-    DrillReport, OPERATIONS_KEPT, Operation, OperationKind, Outcome, State, Step, SwapStep, TaskRow,
+    DrillReport, Host, OPERATIONS_KEPT, Operation, OperationKind, Outcome, State, Step, SwapStep, TaskRow,
     restarted_key,
 };
 
@@ -79,6 +79,9 @@ pub fn start(
         }
         _ => (Step::Choose, None),
     };
+    let is_planned = matches!(kind, OperationKind::Replace { confirm_lost: false, .. });
+    let in_sync =
+        todo.first().copied().filter(|id| is_planned && state.format >= FORMAT_6 && is_in_sync(state, *id));
     let operation = Operation {
         service: service.clone(),
         kind: kind.clone(),
@@ -86,6 +89,7 @@ pub fn start(
         step,
         step_since: meta.at,
         todo,
+        in_sync,
         answers: Vec::new(),
         attempts: 0,
         deadline: None,
@@ -105,6 +109,12 @@ pub fn start(
     bump(state, service, meta);
     event(state, meta, service.as_str(), &reason::operation_started(id, kind.title(), actor));
     Ok(id)
+}
+
+fn is_in_sync(state: &State, id: MemberId) -> bool {
+    state.members.get(&id).is_some_and(|row| {
+        row.seen().is_some_and(|seen| seen.ready) && state.hosts.get(&row.host).is_some_and(Host::works)
+    })
 }
 
 /// Whether a paused operation gives way to a new one of this kind.
@@ -314,6 +324,11 @@ pub fn advance(state: &mut State, new: &Advance, meta: LogMeta) -> Result<(), Re
     }
     let service = operation.service.clone();
     fresh(state, &service, new.seen)?;
+    let leaves = |id: &MemberId| operation.todo.contains(id) && new.todo.as_ref().is_some_and(Vec::is_empty);
+    // This operation stopped and fenced it, and the kind has since found no data that depends on it.
+    let is_fenced = |id: &MemberId| state.members.get(id).is_some_and(|row| row.shut_out.is_some());
+    let in_sync = operation.in_sync.filter(|_| new.needs_operator.is_none());
+    let in_sync = in_sync.filter(|id| !leaves(id) || is_in_sync(state, *id) || is_fenced(id));
     acts::all(state, &new.acts, meta)?;
     withdraw_tasks(state, new);
     for draft in new.task.iter().chain(&new.more_tasks) {
@@ -321,6 +336,7 @@ pub fn advance(state: &mut State, new: &Advance, meta: LogMeta) -> Result<(), Re
     }
     let Some(operation) = state.operations.get_mut(&new.operation) else { return Ok(()) };
     operation.epoch += 1;
+    operation.in_sync = in_sync;
     let was = matches!(operation.step, Step::Procedure { .. });
     if let Some(step) = &new.step {
         if *step != operation.step {

@@ -230,6 +230,10 @@ pub struct Operation {
     pub step_since: Timestamp,
     /// The members still to be restarted or replaced, in order. For an update, the member that was updated last.
     pub todo: Vec<MemberId>,
+    /// The member that it replaces, if that was in sync with its peers until it left, and the operation never paused. Only in
+    /// state format 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_sync: Option<MemberId>,
     /// The results of its tasks, oldest first.
     pub answers: Vec<(TaskId, TaskOutcome)>,
     /// The number of attempts at this step so far.

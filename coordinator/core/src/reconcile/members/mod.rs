@@ -11,6 +11,7 @@ pub(super) mod place;
 pub(super) mod reason;
 pub(super) mod render;
 pub(super) mod repair;
+pub(super) mod replaced_data;
 pub(super) mod reserve;
 pub(super) mod restored_disk;
 pub(super) mod retire;

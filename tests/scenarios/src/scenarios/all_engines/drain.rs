@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::platform::{IMAGES, end, wait_whole, writers};
 use crate::cli::code_in;
-use crate::clock::step;
+use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::hosts::replacement::family;
 use crate::scenarios::postgres::bulk_load;
@@ -21,7 +21,7 @@ use crate::writer::connections_of;
 
 pub const DRAIN: Scenario = Scenario {
     name: "all-engines-drain",
-    what: "draining a host with four engines and 1 GB of data does one switchover or copy at a time, loses no write, and gives a reason for each member that stays",
+    what: "draining a host with four engines and 1 GB of data does one switchover or copy at a time, loses no write, leaves no kept data, and gives a reason for each member that stays",
     hosts: 4,
     images: IMAGES,
     runs: 3,
@@ -32,6 +32,7 @@ pub const DRAIN: Scenario = Scenario {
 };
 
 const BEFORE: Duration = Duration::from_secs(5);
+const DELETED: Duration = Duration::from_secs(60);
 /// The data of all engines, unless `MUSTER_SHOW_DRAIN_MB` is set: 35 % in PostgreSQL, 30 % each in MariaDB and S3, and 5 % in Redis.
 const DATA_MB: u64 = 1_000;
 
@@ -160,6 +161,10 @@ fn drain(platform: &Platform) -> Result<Value> {
     ensure!(operations.iter().all(|it| it.ended.is_some()), "an operation has not ended: {operations:#?}");
     let events = platform.cli.run(&["events", "--tail", "500"])?;
     ensure!(!events.contains("--terminate"), "a session of Muster is reported as blocking: {events}");
+    for mariadb in engines.iter().filter(|it| it.kind.as_str() == "mariadb") {
+        let log = platform.cli.run(&["logs", mariadb.name.as_str(), "--tail", "2000"])?;
+        ensure!(log.contains("receiving the state transfer at up to"), "the state transfer had no limit");
+    }
     for postgres in engines.iter().filter(|it| it.kind.as_str() == "postgres") {
         for service in family(platform, postgres.name.as_str())? {
             ensure!(left.iter().all(|slot| slot.service != service.name), "{left:?} stay");
@@ -167,6 +172,11 @@ fn drain(platform: &Platform) -> Result<Value> {
     }
     wait_whole(platform)?;
     let writes = end(writers, &[])?;
+    wait("the replaced members' directories are deleted", DELETED, || {
+        let kept = platform.cli.run(&["data", "ls"])?;
+        ensure!(!kept.contains("leftover"), "{kept}");
+        Ok(())
+    })?;
     let gaps = writes.as_object().into_iter().flatten().filter_map(|(_, it)| it["max_gap_ms"].as_u64());
     let seconds = |at: Timestamp| at.since(since).0 / 1_000;
     let order = operations.iter().map(|it| {
