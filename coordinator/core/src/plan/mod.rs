@@ -16,7 +16,7 @@ mod others;
 pub(crate) mod probes;
 pub(crate) mod routing;
 pub(crate) mod rules;
-mod secret_clients;
+pub(crate) mod secret_clients;
 pub(crate) mod secret_versions;
 pub mod secrets;
 pub mod telemetry;
@@ -314,6 +314,7 @@ fn member_plan(state: &State, links: &AllLinks<'_>, id: MemberId) -> Option<Memb
     let rendering = member.rendering.as_ref()?;
     let mut rendered = (*rendering.rendered).clone();
     rendered.probes.extend(probes::added(state, member));
+    probes::edit_files(state, member, &mut rendered);
     if has_outdated_setup(state, member) {
         crate::kind::setup::suspend(&mut rendered);
     }

@@ -1,7 +1,7 @@
-//! The probes that a member gets in its host plan. They are never stored, so they change no rendering.
+//! The probes and restrictions that a member gets in its host plan. They are never stored, so they change no rendering.
 
 use muster_model::capabilities::CLASSES;
-use muster_model::plan::ProbeSpec;
+use muster_model::plan::{ProbeSpec, Rendered};
 
 use crate::facts::{fences, kind_of, restriction};
 use crate::kind::restriction::probe;
@@ -15,6 +15,14 @@ pub fn added(state: &State, member: &Member) -> impl Iterator<Item = ProbeSpec> 
         .chain(monitor(state, member))
         .chain(restriction)
         .chain(super::watches::probes(state, member))
+}
+
+/// The plan's hash covers this edit through the name of the restriction's probe.
+pub fn edit_files(state: &State, member: &Member, rendered: &mut Rendered) {
+    let name = &member.slot.service;
+    if let Some(kind) = restriction::of_kind(state, name) {
+        kind.edit(rendered, restriction::limit(state, name).is_some());
+    }
 }
 
 fn monitor(state: &State, member: &Member) -> Option<ProbeSpec> {

@@ -86,6 +86,26 @@ fn poolers_follow_what_the_primary_reports() {
 }
 
 #[test]
+fn the_plans_of_nats_refuse_publishing_only_while_a_disk_is_full() {
+    let mut world = platform(3, json!({ "bus": { "kind": "nats" } }));
+    let members = |world: &mut World| {
+        world.rounds(3);
+        let plans = world.state.hosts.keys().filter_map(|host| crate::plan::published(&world.state, host));
+        plans.flat_map(|plan| plan.members).map(|it| it.rendered).collect::<Vec<_>>()
+    };
+    let refusing = |all: &[muster_model::plan::Rendered]| {
+        all.iter().filter(|it| it.files[0].content.contains("default_permissions")).count()
+    };
+    let before = members(&mut world);
+    fill(&mut world, "bus", 1, 86, 0);
+    let during = members(&mut world);
+    assert_eq!([refusing(&before), refusing(&during)], [0, 3]);
+    assert_eq!(before[0].container_hash(), during[0].container_hash(), "it restarts");
+    fill(&mut world, "bus", 1, 40, 0);
+    assert_eq!(members(&mut world), before);
+}
+
+#[test]
 fn an_older_agent_gets_no_request_that_it_cannot_read() {
     let mut world = platform(3, json!({ "files": { "kind": "s3" } }));
     fill(&mut world, "files", 1, 86, 0);

@@ -5,7 +5,7 @@
 
 use muster_model::ids::Name;
 use muster_model::observed::{Answer, MemberStatus};
-use muster_model::plan::{Ask, ProbeSpec};
+use muster_model::plan::{Ask, ProbeSpec, Rendered};
 use muster_model::reason::Reason;
 use muster_model::spec::ServiceSpec;
 use serde::Deserialize;
@@ -42,6 +42,9 @@ pub struct Limit {
 pub trait Restriction: Sync {
     /// The request that puts a member under `limit`, or lifts its restriction.
     fn ask(&self, service: &Name, limit: Option<Limit>) -> Ask;
+
+    /// Edits the files in a member's host plan, for a server that no request can restrict. They must be reloadable.
+    fn edit(&self, _rendered: &mut Rendered, _is_restricted: bool) {}
 
     /// Whether [`Self::ask`] is a request that only agents with [`muster_model::capabilities::CLASSES`] know.
     fn needs_current_agent(&self) -> bool {

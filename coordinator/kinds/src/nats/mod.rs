@@ -6,6 +6,7 @@ mod metrics;
 mod monitor;
 mod reason;
 mod render;
+mod restriction;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ use self::settings::Settings;
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::metrics::Source;
 use crate::kind::monitor::{Monitor, blocked_update};
+use crate::kind::restriction::Restriction;
 use crate::kind::settings_schema::describe;
 use crate::kind::{
     Child, Configurable, Endpoint, Kind, Layout, Lifecycle, MemberFacts, Peer, Policy, Problem,
@@ -146,6 +148,10 @@ impl Kind for Nats {
     }
 
     fn monitor(&self) -> Option<&dyn Monitor> {
+        Some(self)
+    }
+
+    fn restriction(&self) -> Option<&dyn Restriction> {
         Some(self)
     }
 

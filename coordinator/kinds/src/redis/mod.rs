@@ -37,6 +37,7 @@ mod replicated;
 mod replicated_tests;
 #[cfg(test)]
 mod reshard_tests;
+mod restriction;
 mod rotate;
 pub(super) mod settings;
 #[cfg(test)]
@@ -72,6 +73,7 @@ use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::monitor::{Monitor, blocked_update};
 use crate::kind::publish::{self, Publish};
+use crate::kind::restriction::Restriction;
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
 use crate::kind::versions::ReleaseLine;
@@ -212,6 +214,10 @@ impl Kind for Redis {
     }
 
     fn monitor(&self) -> Option<&dyn Monitor> {
+        Some(self)
+    }
+
+    fn restriction(&self) -> Option<&dyn Restriction> {
         Some(self)
     }
 

@@ -7,6 +7,7 @@ use muster_model::view::HealthWord;
 use serde_json::{Value, json};
 
 use super::disk::small_disk;
+use crate::cases;
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::scenarios::platform::monitoring::receivers::Receiver;
@@ -39,12 +40,24 @@ pub const SCENARIOS: &[Scenario] = &[
         act: |platform| outgrow(platform, &S3),
         ..Scenario::DEFAULT
     },
+    Scenario {
+        name: "redis-nats-disk-full",
+        what: "Redis and NATS refuse writes before the disks are full, and accept them again after keys or messages are deleted",
+        images: &["redis", "nats"],
+        effect: Effect::Changes,
+        act: |platform| {
+            let [redis, nats] = [&REDIS, &NATS].map(|engine| move || outgrow(platform, engine));
+            cases::run(&[("redis", redis), ("nats", nats)])
+        },
+        ..Scenario::DEFAULT
+    },
 ];
 
 const NAME: &str = "store";
 const SOON: Duration = Duration::from_secs(90);
 /// MinIO empties its trash every five minutes.
 const RESUMES: Duration = Duration::from_secs(400);
+const LASTS: Duration = Duration::from_secs(15);
 const DISK: &str = "/var/lib/muster";
 /// Stands for the operating system, and shortens the run.
 const OTHER_FILES: &str = "/var/lib/muster/other-files";
@@ -78,6 +91,13 @@ const POSTGRES: Engine = Engine {
 const MARIADB: Engine =
     Engine { settings: "kind: mariadb, mode: ha", send: mariadb, refusal: "READ ONLY transaction" };
 const S3: Engine = Engine { settings: "kind: s3", send: s3, refusal: "XMinioAdminBucketQuotaExceeded" };
+const REDIS: Engine = Engine {
+    settings: "kind: redis, mode: replicated, image: 'muster/redis:7.0', resources: { memory: 2GiB }",
+    send: redis,
+    refusal: "NOPERM",
+};
+const NATS: Engine =
+    Engine { settings: "kind: nats, storage: 8GiB", send: nats, refusal: "Permissions Violation" };
 
 pub fn prepare(platform: &Platform) -> Result<()> {
     platform.up()?;
@@ -143,7 +163,11 @@ fn start(platform: &Platform, engine: &Engine, receiver: &Receiver) -> Result<()
 /// Writes until that is refused. Returns the number of batches, and the least free space in MiB.
 fn fill(platform: &Platform, engine: &Engine) -> Result<(usize, u64)> {
     for batch in 0..BATCHES_MAX {
-        let is_refused = is_refused(platform, engine, batch);
+        // A rewrite of Redis's append-only file can cause a short restriction, which ends with it.
+        let is_refused = is_refused(platform, engine, batch) && {
+            std::thread::sleep(LASTS);
+            is_refused(platform, engine, batch)
+        };
         let mut least = u64::MAX;
         for host in platform.hosts()? {
             let free = exec(&host, &["df", "-BM", "--output=avail", DISK])?;
@@ -242,4 +266,40 @@ fn s3(platform: &Platform, request: Request) -> Result<String> {
          -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -u \"$1\" {arguments} >&2"
     );
     exec(&host, &["sh", "-c", &script, "sh", login])
+}
+
+fn password(platform: &Platform) -> Result<String> {
+    Ok(platform.cli.run(&["conn", NAME, "--part", "password"])?.trim().to_owned())
+}
+
+fn redis(platform: &Platform, request: Request) -> Result<String> {
+    let command = match request {
+        Request::Create => "cli set small 1".to_owned(),
+        Request::Add(batch) => format!("head -c 20000000 /dev/urandom | cli -x set big{batch}"),
+        Request::Read => "cli strlen big0".to_owned(),
+        Request::Delete(batches) => format!("cli del $(seq -f big%g 0 {batches})"),
+    };
+    let script = format!("export REDISCLI_AUTH=$1; cli() {{ redis-cli -e --user app \"$@\"; }}; {command}");
+    client(platform, &["sh", "-c", &script, "sh", &password(platform)?])
+}
+
+/// Sends a request several times, and fails at the first error. Arguments: password, count, subject, and a command that prints the body.
+const NATS_CLIENT: &str = r#"
+exec 3<>/dev/tcp/127.0.0.1/4222
+printf 'CONNECT {"verbose":false,"user":"app","pass":"%s"}\r\nSUB _INBOX.a 1\r\n' "$1" >&3
+body=$(eval "$4")
+for _ in $(seq "$2"); do
+  printf 'PUB %s _INBOX.a %d\r\n%s\r\n' "$3" ${#body} "$body" >&3
+  reply=$(timeout 20 grep -m1 -aE '^(-ERR|\{)' <&3 | cut -c1-300)
+  case $reply in '' | -ERR* | *'"error"'*) echo "$reply"; exit 1 ;; esac
+done"#;
+
+fn nats(platform: &Platform, request: Request) -> Result<String> {
+    let arguments = match request {
+        Request::Create => ["1", "$JS.API.STREAM.CREATE.big", r#"echo '{"name":"big","num_replicas":3}'"#],
+        Request::Add(_) => ["20", "big", "head -c 750000 /dev/urandom | base64 -w0"],
+        Request::Read => ["1", "$JS.API.STREAM.MSG.GET.big", r#"echo '{"seq":1}'"#],
+        Request::Delete(_) => ["1", "$JS.API.STREAM.PURGE.big", ":"],
+    };
+    client(platform, &[&["bash", "-c", NATS_CLIENT, "bash", &password(platform)?][..], &arguments].concat())
 }
