@@ -119,7 +119,9 @@ impl<'a> Source<'a> {
             owner,
             uses: uses.collect(),
             contents: row.pins.replaced(revision),
-            secret_versions: super::secret_versions::of(state, spec)?,
+            secret_versions: super::secret_versions::rotated(row)
+                .chain(super::secret_versions::of(state, spec)?)
+                .collect(),
             routing: super::routing::of(state, service, spec),
             forwarders: super::forwarders::of(state, service),
             targets: targets::shared(state, spec),

@@ -7,7 +7,17 @@ use muster_model::spec::ServiceSpec;
 
 use crate::kind::rotate;
 use crate::kinds::kind;
-use crate::state::{OperationKind, State};
+use crate::state::{OperationKind, Service, State};
+
+/// The prefix of an app's record of a password in its connection files. The value is the version that the last rotation gave it.
+pub const ROTATED: &str = "rotated ";
+
+/// The recorded versions. A password that was never rotated has none, so an upgrade re-creates no member.
+pub fn rotated(app: &Service) -> impl Iterator<Item = (String, u64)> {
+    app.records
+        .iter()
+        .filter_map(|(key, value)| Some((key.strip_prefix(ROTATED)?.to_owned(), value.parse().ok()?)))
+}
 
 /// The versions of those secrets, by stored name; `None` while one of them has no value.
 pub fn of(state: &State, spec: &ServiceSpec) -> Option<BTreeMap<String, u64>> {

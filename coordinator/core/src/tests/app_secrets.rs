@@ -121,6 +121,7 @@ fn a_new_value_rolls_its_users_and_no_other_service() {
 #[test]
 fn a_rotated_password_rolls_an_app_only_after_the_database_accepts_it() {
     let mut world = upgraded(3);
+    world.must(CommandKind::RaiseFormat { to: crate::state::format::STATE_FORMAT });
     let client = |env: Value| app(json!({ "networks": ["dbnet"], "uses": ["pg-main"], "env": env }));
     let services = json!({
         "pg-main": { "kind": "postgres" },
@@ -131,10 +132,7 @@ fn a_rotated_password_rolls_an_app_only_after_the_database_accepts_it() {
     world.run_for(Millis::seconds(60));
     let all = crate::plan::secrets::list(&world.state, None);
     let effect = &all.iter().find(|it| it.name == "pg-main/user-app").unwrap().rotation;
-    assert!(
-        effect.ends_with("follows for web; its connection files must be read again by reads-file"),
-        "{effect}"
-    );
+    assert!(effect.ends_with("follows for reads-file, web"), "{effect}");
     let mut held = world.state.clone();
     held.services.get_mut(&name("web")).into_iter().for_each(|row| row.held = Some(row.revision));
     assert!(rotation_of(&held, &name("pg-main"), "app").unwrap_err().contains("`web`"));
@@ -148,7 +146,7 @@ fn a_rotated_password_rolls_an_app_only_after_the_database_accepts_it() {
             "the old password is still in use"
         );
     });
-    assert_eq!(rolled, ["web"]);
+    assert_eq!(BTreeSet::from_iter(rolled), ["reads-file", "web"].map(str::to_owned).into());
     assert!(app_review::removal_refusal(&world.state, &name("pg-main")).is_some());
     assert_eq!(app_review::removal_refusal(&world.state, &name("web")), None);
 }

@@ -13,6 +13,8 @@ use crate::facts::{kind_of, service_facts, settings};
 use crate::kind::{Kind, ProcedureStep, ServiceFacts, growth, rotate};
 use crate::model::drill::DrillStep;
 use crate::model::procedure::{OPERATOR_CONFIRMATION, Procedure, ProcedureProgress};
+use crate::plan::links::AllLinks;
+use crate::plan::secret_clients::Clients;
 use crate::reconcile::members::retire::lost_with_data;
 use crate::state::command::{Act, Advance, Command, CommandKind};
 use crate::state::{FenceStage, Member, NeedsOperator, Operation, OperationKind, Outcome, State, Step};
@@ -306,7 +308,11 @@ pub fn step_of(turn: &Turn<'_>, step: ProcedureStep, progress: ProcedureProgress
         }
         ProcedureStep::ForgetPrevious(names) => {
             let status = reason::old_secrets_deleted();
-            Some(go(status).with_acts(service, vec![Act::ForgetPrevious { names }]))
+            let (mut next, links) = (go(status), AllLinks::of(turn.state));
+            for secret in &names {
+                next.acts.extend(Clients::of(turn.state, &links, secret).updates());
+            }
+            Some(next.with_acts(service, vec![Act::ForgetPrevious { names }]))
         }
         ProcedureStep::Wait(why) => wait(why),
         ProcedureStep::Done(text) => Some(finish(turn, Outcome::Done, text)),
