@@ -10,7 +10,7 @@ use super::settings::{Settings, Target};
 use crate::kind::accounts::Database;
 use crate::kind::settings::Fields;
 
-const CRON: &str = "pg_cron";
+pub(super) const CRON: &str = "pg_cron";
 const EXTENSIONS_MAX: usize = 100;
 /// The extensions in Debian's server package, except those that read server files or inspect pages or WAL.
 const CONTRIB: [&str; 37] = [

@@ -5,6 +5,7 @@ pub(super) mod backup;
 mod check;
 mod confirm;
 mod connection;
+mod cron_jobs;
 mod databases;
 mod decide;
 mod declared;

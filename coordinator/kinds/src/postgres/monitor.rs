@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::observe::REPLAY_LAG_MAX;
 use super::settings::Settings;
-use super::{Postgres, REST_PORT};
+use super::{Postgres, REST_PORT, cron_jobs};
 use crate::kind::activity::Activity;
 use crate::kind::blockers;
 use crate::kind::monitor::{Monitor, PROBE, Watched, age, doubling, name};
@@ -19,7 +19,7 @@ use crate::kind::statements::Sessions;
 
 /// Returns one [`Report`] on a primary, and nothing on a replica. Only a superuser sees when a transaction started.
 const QUERY: &str = include_str!("monitor.sql");
-const PSQL: [&str; 8] =
+pub(super) const PSQL: [&str; 8] =
     ["psql", "-XAtq", "-h", "/run/postgresql", "-U", "postgres", "-c", "SET statement_timeout = '4s'"];
 const PYTHON: &str = "/opt/patroni/bin/python";
 const SESSION_ID: &str = "pid || '-' || left(md5(concat(backend_start, xact_start)), 4)";
@@ -107,7 +107,8 @@ impl Monitor for Postgres {
             "lag_max": REPLAY_LAG_MAX,
             "patroni": format!("127.0.0.1:{REST_PORT}"),
         });
-        vec![blockers::probe(PYTHON, include_str!("blockers.py"), request)]
+        let blockers = blockers::probe(PYTHON, include_str!("blockers.py"), request);
+        [blockers].into_iter().chain(cron_jobs::probe(Settings::of(member.spec))).collect()
     }
 
     fn activity(&self) -> Option<Activity> {
@@ -134,7 +135,8 @@ impl Monitor for Postgres {
         // The output can start with the server's warnings.
         let body = parts::answer(status, PROBE).and_then(|answer| answer.body.get(answer.body.find('{')?..));
         let report = body.and_then(|body| serde_json::from_str::<Report>(body).ok());
-        report.iter().flat_map(Report::warnings).chain(blockers::warnings(status)).collect()
+        let own = report.iter().flat_map(Report::warnings);
+        own.chain(blockers::warnings(status)).chain(cron_jobs::warnings(status)).collect()
     }
 }
 

@@ -15,7 +15,9 @@ def postgres():
     lab.run(client("pgbench", "-iq", url))
     sql(url, """CREATE TABLE stock AS SELECT 1 AS amount; CREATE TABLE ticks (at timestamptz NOT NULL) PARTITION BY RANGE (at);
                 SELECT partman.create_parent('public.ticks', 'at', '1 day'); CALL partman.run_maintenance_proc();
-                SELECT cron.schedule('tick', '2 seconds', 'INSERT INTO ticks VALUES (now())')""")
+                SELECT cron.schedule('tick', '2 seconds', 'INSERT INTO ticks VALUES (now())'), cron.schedule('broken', '2 seconds', 'SELECT 1 / 0')""")
+    wait("the failed job", lambda: "pg_cron job broken failed" in str(view("status db", code=None)), 60)
+    sql(url, "SELECT cron.unschedule('broken')")
     muster("operator add reader --role viewer --out reader.json")
     muster("--context reader.json top db --queries", code=1, says="may not call")
     for round_ in ("before", "after"):
