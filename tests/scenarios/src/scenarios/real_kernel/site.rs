@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use muster_model::view::EventView;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
@@ -217,7 +218,7 @@ impl Trial<'_> {
         })
     }
 
-    /// If the standby takes over, the lines that it lacks are in the kept data.
+    /// If the standby takes over, the lines that it lacks are in the kept data. Prints the events of the site's longest pause.
     fn outage(&self, act: impl FnOnce() -> Result<()>) -> Result<Value> {
         self.gather()?;
         let writers = writers(self.platform, &self.platform.hosts()?[0])?;
@@ -225,7 +226,17 @@ impl Trial<'_> {
             self.site.appending([Store::Volume], || act().and_then(|()| settle(self.platform).map(drop)))?;
         let (stored, kept) =
             (self.site.lines(Store::Volume)?, self.site.take_kept_lines()?.unwrap_or_default());
-        let gap = lines.windows(2).map(|pair| pair[1] - pair[0]).max();
+        let gap = lines.windows(2).map(|pair| (pair[1] - pair[0], pair[0])).max();
+        let (gap, start) = gap.context("the site has not served")?;
+        let events: Vec<EventView> = self.platform.cli.json(&["events", "--tail", "1000"])?;
+        for event in events.iter().filter(|it| (start - 3_000..start + gap).contains(&it.at.0)) {
+            println!(
+                "    {:>6} ms  {}: {}",
+                event.at.0.cast_signed() - start.cast_signed(),
+                event.about,
+                event.text
+            );
+        }
         lines.retain(|line| !stored.contains(line));
         ensure!(lines.iter().all(|line| kept.contains(line)), "lines are lost: {lines:?}");
         Ok(json!({ "left_behind": lines.len(), "site_gap_ms": gap, "engines": end(writers, &[])? }))

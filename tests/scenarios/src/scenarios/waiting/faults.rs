@@ -219,7 +219,7 @@ fn stale_pid_file(site: &Site<'_>, _: &Host) -> Result<()> {
     host.docker(&["kill", &container], SOON)?;
     seconds(5);
     site.platform.wait_healthy("worker", SOON)?;
-    ensure!(starts()? == before + 1, "the log of the earlier container is lost");
+    ensure!(starts()? == before + 1, "it has not started again, or the log of the earlier container is lost");
     Ok(())
 }
 
