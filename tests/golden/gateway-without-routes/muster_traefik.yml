@@ -13,6 +13,7 @@
 "experimental":
   "localPlugins":
     "respond": {"moduleName": "muster.invalid/respond"}
+    "rollout": {"moduleName": "muster.invalid/rollout"}
 "global":
   "checkNewVersion": false
   "sendAnonymousUsage": false

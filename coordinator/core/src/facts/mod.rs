@@ -4,6 +4,7 @@ pub mod backends;
 pub mod backups;
 pub mod capabilities;
 pub mod clones;
+pub mod comparisons;
 pub mod copies;
 pub mod disk_space;
 pub mod drill;

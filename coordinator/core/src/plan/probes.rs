@@ -3,7 +3,7 @@
 use muster_model::capabilities::CLASSES;
 use muster_model::plan::{ProbeSpec, Rendered};
 
-use crate::facts::{fences, kind_of, restriction};
+use crate::facts::{comparisons, fences, kind_of, restriction};
 use crate::kind::restriction::probe;
 use crate::state::format::FORMAT_5;
 use crate::state::{Member, State};
@@ -15,6 +15,7 @@ pub fn added(state: &State, member: &Member) -> impl Iterator<Item = ProbeSpec> 
         .chain(monitor(state, member))
         .chain(restriction)
         .chain(super::watches::probes(state, member))
+        .chain(comparisons::is_reporting(state, member).then(crate::kinds::gateway::rollout::probe))
 }
 
 /// The plan's hash covers this edit through the name of the restriction's probe.

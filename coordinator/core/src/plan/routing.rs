@@ -8,8 +8,9 @@ use muster_model::spec::{RouteCertificate, RouteSpec, ServiceSpec};
 
 use super::certificates::gateway::{self as secrets, Host};
 use crate::facts::backends::backends;
+use crate::facts::comparisons;
 use crate::kind::Peer;
-use crate::kind::routing::{HttpPort, Route, Routing, SecretVersion, Upstream};
+use crate::kind::routing::{Comparison, HttpPort, Route, Routing, SecretVersion, Upstream};
 use crate::kinds::gateway::{Settings, login, routes};
 use crate::state::State;
 
@@ -66,11 +67,12 @@ fn route(
     let written = state.spec().and_then(|platform| platform.services.get(service));
     let service_has_login =
         written.is_some_and(|written| written.routes.iter().any(|route| route.login_groups().is_some()));
+    let key = comparisons::key(state, service).filter(|_| comparisons::can_compare(state, gateway));
     Route {
         service_has_login,
         spec: spec.clone(),
-        upstream: upstream(state, settings, service, port_in),
-        auth: auth.map(|(service, port)| upstream(state, settings, service, |_| port)),
+        upstream: upstream(state, settings, service, key, port_in),
+        auth: auth.map(|(service, port)| upstream(state, settings, service, None, |_| port)),
         users,
         unusable_secret: no_users.or(no_certificate).cloned(),
     }
@@ -81,10 +83,18 @@ fn upstream(
     state: &State,
     gateway: &Settings,
     service: &Name,
+    comparison_key: Option<String>,
     port_in: impl Fn(&ServiceSpec) -> Option<u16>,
 ) -> Upstream {
-    let mut upstream =
-        Upstream { service: service.clone(), port: 0, servers: Vec::new(), tls: false, check: None };
+    let comparison = comparison_key.map(|key| Comparison { key, new: Vec::new() });
+    let mut upstream = Upstream {
+        service: service.clone(),
+        port: 0,
+        servers: Vec::new(),
+        tls: false,
+        check: None,
+        comparison,
+    };
     let Some(row) = state.services.get(service) else { return upstream };
     let Ok(newest) = routes::target(&row.spec, port_in(&row.spec)) else { return upstream };
     (upstream.port, upstream.tls, upstream.check) = (newest.port, newest.tls, newest.check.clone());
@@ -97,6 +107,9 @@ fn upstream(
         let own = own.as_ref().unwrap_or(&newest);
         let Some(server) = server(state, gateway, &peer, own) else { continue };
         upstream.servers.push(server);
+        if let Some(comparison) = &mut upstream.comparison {
+            comparison.new.extend(rendering.filter(|it| it.revision == row.revision).map(|_| server));
+        }
         // One check applies to all backends, so it must hold for each of them.
         if own.check != newest.check
             || newest.check.as_ref().is_some_and(|check| !is_open(state, &peer, check.port))

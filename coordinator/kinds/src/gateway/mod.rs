@@ -7,6 +7,7 @@ pub mod login;
 mod middleware;
 mod plugins;
 mod render;
+pub mod rollout;
 mod routers;
 pub mod routes;
 mod settings;
@@ -27,6 +28,7 @@ use muster_model::view::Health;
 use muster_state::model::observed::Observed;
 use serde_json::Value;
 
+use crate::kind::correction::Correction;
 use crate::kind::settings_schema::describe;
 use crate::kind::{
     Configurable, HostPort, Kind, Layout, Lifecycle, Policy, Problem, RenderContext, ServiceFacts,
@@ -82,6 +84,10 @@ impl Kind for Gateway {
         render::render_traced(context.spec, context.routing, super::tracing::gateway::render(context))
     }
 
+    fn corrections(&self, _spec: &ServiceSpec) -> &'static [Correction] {
+        &[rollout::CORRECTION]
+    }
+
     fn watchdog(&self, rendered: &Rendered) -> Option<Watchdog> {
         Some(watchdog::of_proxy(render::INTERNAL_PORT, render::PROBE, rendered))
     }
@@ -100,6 +106,7 @@ impl Kind for Gateway {
             Some(answer) => {
                 (seen.ready, seen.caught_up) = (true, true);
                 seen.facts.insert(render::LOADED.to_owned(), answer.body.chars().take(32).collect());
+                seen.facts.extend(rollout::facts(status));
             }
             None if answer.is_some_and(|answer| answer.code.is_some()) => {
                 "Traefik has not loaded its routes".clone_into(&mut seen.detail);

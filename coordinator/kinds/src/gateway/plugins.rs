@@ -26,7 +26,13 @@ pub fn of(settings: &Settings) -> impl Iterator<Item = Plugin> {
         source: include_str!("cookies/cookies.go"),
         test_data: json!({ "name": "session" }),
     });
-    std::iter::once(respond).chain(cookies)
+    let rollout = Plugin {
+        name: "rollout",
+        summary: "Compares the responses of old and new backends.",
+        source: include_str!("rollout/rollout.go"),
+        test_data: json!({ "watches": "[]" }),
+    };
+    std::iter::once(respond).chain(cookies).chain([rollout])
 }
 
 impl Plugin {

@@ -33,7 +33,7 @@ pub const INTERNAL_PORT: u16 = 8082;
 pub const LOADED_PATH: &str = "/configuration";
 pub const LOOPBACK: &str = "127.0.0.0/8";
 
-const STATIC_FILE: &str = "/muster/traefik.yml";
+pub const STATIC_FILE: &str = "/muster/traefik.yml";
 const ID_FILE: &str = "/muster/configuration-id";
 /// Traefik reloads when any file here changes, and parses those that end in `.yml`.
 const WATCHED: &str = "/muster/dynamic";

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::document::duration;
 use super::middleware::{self, Chain, respond};
 use super::render::{CA_FILE, HTTP, HTTPS, INTERNAL, INTERNAL_PORT, LOADED_PATH, LOOPBACK, secret_path};
-use super::{Settings, login, routes};
+use super::{Settings, login, rollout, routes};
 use crate::kind::routing::{Route, Routing, SecretVersion, Upstream};
 
 /// The path that load balancers check, under any host name. It fails as soon as the member begins to stop.
@@ -155,6 +155,11 @@ fn expects_identity(route: &Route) -> bool {
 impl Builder<'_> {
     fn own_paths(&mut self, id: &str) {
         self.fixed("loaded", &[INTERNAL], &format!("Path(`{LOADED_PATH}`)"), 1, respond(200, id));
+        let watches: Vec<Value> = self.routing.routes.iter().filter_map(rollout::watch).collect();
+        if !watches.is_empty() {
+            let rule = format!("Path(`{}`)", rollout::REPORT_PATH);
+            self.fixed("rollouts", &[INTERNAL], &rule, 1, rollout::middleware(&watches, true));
+        }
         let rule = format!("Path(`{HEALTH_PATH}`)");
         for entry_point in [HTTP, HTTPS] {
             let router =
@@ -196,7 +201,12 @@ impl Builder<'_> {
         }
         let router = Router { rule: &rule, priority, middlewares: &first, service: &service };
         self.restricted(name, spec, &router, |proxied| {
+            let watch =
+                rollout::watch(route).map(|it| ("rollout".to_owned(), rollout::middleware(&[it], false)));
             middleware::forwarding(route, &auth_origin, proxied, hides_cookies)
+                .into_iter()
+                .chain(watch)
+                .collect()
         });
     }
 

@@ -141,7 +141,7 @@ fn no_text_becomes_a_template_a_secret_or_a_rule() {
 
 fn upstream(service: &str, port: u16, servers: &[&str]) -> Upstream {
     let servers = servers.iter().map(|address| format!("{address}:{port}").parse().unwrap()).collect();
-    Upstream { service: name(service), port, servers, tls: false, check: None }
+    Upstream { service: name(service), port, servers, tls: false, check: None, comparison: None }
 }
 
 fn route(written: Value, upstream: Upstream) -> Route {

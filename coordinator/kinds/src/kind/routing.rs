@@ -117,4 +117,16 @@ pub struct Upstream {
     pub tls: bool,
     /// See [`HttpPort::check`].
     pub check: Option<HttpCheck>,
+    /// Set while an app is being updated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<Comparison>,
+}
+
+/// Makes a gateway compare the responses of the new backends with those of the others.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Comparison {
+    /// Names the update in the gateway's verdict.
+    pub key: String,
+    /// The backends at the new revision.
+    pub new: Vec<SocketAddrV4>,
 }

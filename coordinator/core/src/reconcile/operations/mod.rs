@@ -18,6 +18,7 @@ pub(super) mod replace;
 pub(super) mod restart;
 pub(super) mod rollback;
 pub(super) mod rollout;
+mod server_errors;
 pub(super) mod step;
 pub(super) mod stop;
 pub(super) mod surge;

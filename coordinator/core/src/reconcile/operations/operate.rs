@@ -12,7 +12,7 @@ use super::replace::COPY_SPAN;
 use super::step::{Turn, gets_revision};
 use super::{
     check, confirm, container, deploy, disk_stop, drill, host_loss, prepare, procedure, redundancy, replace,
-    restart, rollout, stop, surge, switchover,
+    restart, rollout, server_errors, stop, surge, switchover,
 };
 use crate::apply::apply;
 use crate::facts::{jobs, kind_of, prerequisites, service_facts, settings, soak};
@@ -253,6 +253,7 @@ fn dispatch(turn: &Turn<'_>) -> Option<Advance> {
     match (&turn.operation.step, &turn.operation.kind) {
         _ if is_overtaken(turn, &facts) => Some(turn.to(Step::Choose, None, update::prerequisites_changed())),
         _ if let Some(failed) = deploy::crash_loop(turn) => Some(failed),
+        _ if let ControlFlow::Break(next) = server_errors::check(turn) => next,
         _ if let Some(failed) = stopped_member(turn, &facts) => Some(failed),
         (Step::Surge { member, good_since }, _) => surge::watch(turn, *member, *good_since),
         (Step::Accounts { revision }, _) => prepare::await_accounts(turn, *revision, facts.revision),
@@ -408,6 +409,9 @@ fn renew(turn: &Turn<'_>, facts: &ServiceFacts<'_>, kind: &dyn Kind, member: Mem
     };
     if let Err(blocked) = may_disrupt(turn, facts, kind, member) {
         return blocked.wait(turn);
+    }
+    if server_errors::awaits_baseline(turn) {
+        return None;
     }
     if let ControlFlow::Break(wait) = surge::drain(turn, member) {
         return wait;

@@ -17,6 +17,10 @@ muster_model::reasons! {
         "{error}; the update resumes automatically once this is fixed";
     "update-deferred" fn deferred(first: &Name; cause) => "deferred until {first} is updated: {cause}";
     "deploy-crash-loop" fn crash_loop(member: &Slot, detail: &str) => "the new {member} keeps failing: {detail}";
+    "update-server-errors" fn server_errors() =>
+        "the gateways get mostly server errors from the new members, and did not from the old ones";
+    "update-warming-up" fn warming_up(span: Millis) =>
+        "the new member responds with server errors; waiting up to {span} for it to recover";
     "deploy-member-unstable" fn unstable(member: &Slot, span: Millis) =>
         "the new {member} has exited; waiting until it has run for {span}";
     "deploy-awaits-migration" fn awaiting_migration(job: &Name) => "waiting for the migration {job}";

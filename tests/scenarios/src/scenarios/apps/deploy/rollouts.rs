@@ -20,6 +20,7 @@ pub const CASES: &[Case] = &[
     ("same-app", same_app),
     ("four-apps", four_apps),
     ("blue-green", blue_green),
+    ("server-errors", server_errors),
 ];
 
 /// The server ignores SIGTERM, so its stop takes the whole timeout.
@@ -129,5 +130,47 @@ fn blue_green(project: &Project<'_>) -> Result<()> {
     project.create(&services.replace("drain: 1s", "drain: 1s, strategy: blue-green"), "v-two", SERVE)?;
     let pages = [switches("v-bad", "exit 1", 4)?, switches("v-three", SERVE, 0)?].concat();
     ensure!(pages == ["v-two", "v-two", "v-three"], "{pages:?}");
+    Ok(())
+}
+
+/// A version that responds with 500 to the paths that match `pattern`, and passes its probe.
+fn failing(project: &Project<'_>, version: &str, pattern: &str) -> Result<()> {
+    let handler = format!(
+        "read -r _ path _; while read -r line && [ ${{#line}} -gt 1 ]; do :; done\n\
+         case $path in /index.html) status=200 ;; {pattern}) status=500 ;; *) status=200 ;; esac\n\
+         printf 'HTTP/1.1 %s X\\r\\nContent-Length: 0\\r\\nConnection: close\\r\\n\\r\\n' $status\n"
+    );
+    project.write("handler", &handler)?;
+    project.edit(version, "exec nc -ll -p 8080 -e sh /handler\nCOPY handler /")
+}
+
+/// Both with a new member beside the old one, and in place.
+fn server_errors(project: &Project<'_>) -> Result<()> {
+    let client = Client::of_platform(project.platform)?;
+    let gateway = project.platform.hosts()?[0].address();
+    for own in ["replicas: 2", "volumes: ['data:/data']"] {
+        let services = format!(
+            "edge: {{ kind: gateway, drain: {{ delay: 0s, timeout: 1s }} }}\n\
+             site: {{ kind: app, build: ., {own}, stop: {{ timeout: 1s }}, probe: {{ http: {{ port: 8080, path: /index.html }} }}, \
+             routes: [{{ host: site.example.test, port: 8080 }}] }}"
+        );
+        project.create(&services, "v-one", SERVE)?;
+        project.responds(200)?;
+        failing(project, "v-two", "*")?;
+        project.admin("deploy", 4, "mostly server errors")?;
+        project.runs("site", "v-one")?;
+        project.responds(200)?;
+
+        failing(project, "v-three", "/bad*")?;
+        let (mut deploy, mut errors) = (project.start("deploy")?, 0);
+        while deploy.try_wait()?.is_none() {
+            let url = format!("https://site.example.test/bad{}", errors % 10);
+            errors += u32::from(client.expect(500, gateway, &url, &[]).is_ok());
+            thread::sleep(Duration::from_millis(50));
+        }
+        ends(deploy, 0, "is deployed")?;
+        ensure!(errors > 0, "the visitor never reached a new member");
+        project.admin("service remove site --destroy-data", 0, "")?;
+    }
     Ok(())
 }

@@ -1,0 +1,3 @@
+module muster.invalid/rollout
+
+go 1.22
