@@ -52,7 +52,7 @@ pub enum ServiceCommand {
     /// Replace a member with a new one, on another host if one fits
     #[command(after_help = "\
 Examples:
-  muster service replace pg-main/2                  copies the data from its peers; the old data is quarantined
+  muster service replace pg-main/2                  copies the data from its peers, then deletes the old copy
   muster service replace wiki/1                     moves an app with its volumes
   muster service replace wiki/1 --confirm-lost      starts it from its standby copy
   muster service replace bus/1 --confirm-lost       its host and its data are permanently lost")]

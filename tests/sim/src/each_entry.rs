@@ -3,6 +3,7 @@
 
 use muster_core::state::OperationKind;
 use muster_core::state::command::CommandKind;
+use muster_core::state::format::STATE_FORMAT;
 use muster_model::ids::{MemberId, Slot};
 
 use crate::engines::NATS;
@@ -49,6 +50,10 @@ pub fn run(service: &str, change: Change, lost: Option<u64>) -> Result<u64, Stri
     let platform = Platform::only(service, HOSTS);
     world.apply_spec(platform.spec("good-0", 2));
     until_converged(&mut world)?;
+    if change == Change::Replacement {
+        world.enter(CommandKind::RaiseFormat { to: STATE_FORMAT });
+        until_converged(&mut world)?;
+    }
     let begun = world.state.index.0;
     world.loses_leader = lost.map(|entry| (begun + entry, LEADERLESS));
     match change {
@@ -72,17 +77,25 @@ fn replace(world: &mut World, service: &str) -> Result<(), String> {
     world.enter(CommandKind::StartOperation { service: name(service), kind, seen: None });
     until_converged(world)?;
     if first(world).is_some_and(|(_, now)| now != before) {
-        let is_kept = world.hosts.iter().flat_map(|host| &host.quarantine).any(|it| it.contains_key(&before));
-        return if is_kept {
-            Err(format!("the directory of member {before} is left behind"))
-        } else {
-            Ok(())
-        };
+        return until_deleted(world, before);
     }
     let last = world.state.events.iter().rev().take(12).rev();
     let history: String =
         last.map(|event| format!("\n  {} {}: {}", event.at.0, event.about, event.text)).collect();
     Err(format!("{slot} was not replaced{history}"))
+}
+
+/// The deletion follows the end of the operation, and needs a leader.
+fn until_deleted(world: &mut World, member: MemberId) -> Result<(), String> {
+    let deadline = world.now + LIMIT;
+    while world.hosts.iter().flat_map(|host| &host.quarantine).any(|kept| kept.contains_key(&member)) {
+        if world.now >= deadline {
+            return Err(format!("the directory of member {member} is left behind"));
+        }
+        world.tick()?;
+        check_purges(world)?;
+    }
+    Ok(())
 }
 
 fn until_converged(world: &mut World) -> Result<(), String> {

@@ -1,5 +1,5 @@
 # The probes that restrict a server and lift the restriction: restrict.sh restrict|lift. See kind/restriction.rs for the exit codes.
-marker=/dev/shm/restricted
+marker=/dev/shm/restricted failed=@FAILED@
 [ "$1" = restrict ] || [ -e $marker ] || exit 1
 REDISCLI_AUTH=$(cat /muster/secrets/admin)
 export REDISCLI_AUTH
@@ -9,7 +9,7 @@ cli() { "$client" --user muster-admin --no-auth-warning "$@"; }
 [ "$(cli ping)" = PONG ] || exit 1
 
 if [ "$1" = lift ]; then
-  sh /muster/users.sh || exit @FAILED@
+  sh /muster/users.sh || exit $failed
   rm $marker
   exit 1
 fi
@@ -27,10 +27,10 @@ rules=$(cli eval '
   end
   add(redis.call("command"))
   return table.concat(rules, " ")' 0)
-case $rules in -*) ;; *) exit @FAILED@ ;; esac
+case $rules in -*) ;; *) exit $failed ;; esac
 users=$(cli acl list | sed -n '/^user muster-/d; s/^user \([^ ]*\) on .*/\1/p')
 for user in $users; do
-  [ "$(echo "acl setuser $user $rules" | cli)" = OK ] || exit @FAILED@
+  [ "$(echo "acl setuser $user $rules" | cli)" = OK ] || exit $failed
 done
 
 # Only a rewrite of the append-only file frees the space of deleted keys. It first takes about as much as the data has in memory.
