@@ -27,12 +27,16 @@ RUN set -eu; \
     replace() { sed -i -E "s/^(func (\(\w+ \*?$2\) )?)($3\()/\1upstream\u\3/" "cmd/$1"; }; \
     replace admin-handlers-users.go adminAPIHandlers SetGroupStatus; \
     replace admin-handlers-users.go adminAPIHandlers SetUserStatus; \
+    replace auth-handler.go '' authorizeRequest; \
     replace auth-handler.go '' checkRequestAuthTypeWithVID; \
+    replace auth-handler.go '' isReqAuthenticated; \
+    replace bucket-object-lock.go '' enforceRetentionBypassForPut; \
     replace bucket-policy.go '' getConditionValues; \
     replace common-main.go '' initConsoleServer; \
     replace erasure-healing.go erasureObjects HealObject; \
     replace erasure-object.go erasureObjects getObjectFileInfo; \
     replace metacache-walk.go xlStorage WalkDir; \
+    replace object-api-options.go '' putOptsFromReq; \
     replace object-handlers.go objectAPIHandlers PutObjectExtractHandler; \
     replace object-handlers.go objectAPIHandlers SelectObjectContentHandler; \
     replace os-instrumented.go '' Mkdir; \
@@ -42,6 +46,8 @@ RUN set -eu; \
     replace storage-rest-server.go storageRESTServer ReadMultiple; \
     sed -i '/^func .* PostPolicyBucketHandler(/,/^}/s/getConditionValues(r, "", cred)/formConditionValues(r, formValues, cred)/' cmd/bucket-handlers.go; \
     grep -q formConditionValues cmd/bucket-handlers.go; \
+    sed -i -E 's/subPolicy\.IsAllowed\(/policyAllows(*subPolicy, /; s/(combinedPolicy|sys\.GetCombinedPolicy\([a-z.]+\))\.IsAllowed\(/policyAllows(\1, /' cmd/iam.go; \
+    [ "$(grep -c 'policyAllows(' cmd/iam.go)" = 9 ]; \
     seconds() { grep -qE "^\s+$2 = " "$1"; sed -i -E "s/^(\s+$2 = ).*/\1$3 * time.Second/" "$1"; }; \
     seconds internal/dsync/drwmutex.go drwMutexRefreshInterval 3; \
     seconds cmd/lock-rest-server.go lockValidityDuration 18; \

@@ -110,3 +110,19 @@ fn a_ready_member_that_another_cannot_reach_degrades_the_service() {
         (HealthWord::Degraded, vec![reason::peer_unreachable(&first, &third)])
     );
 }
+
+#[test]
+fn a_plan_names_a_resource_that_matches_nothing() {
+    let is_named = |resource: &str| {
+        let document = serde_json::json!({ "Statement": [{ "Effect": "Deny", "Action": ["s3:*"], "Resource": [resource] }] });
+        let spec =
+            serde_json::json!({ "kind": "s3", "policies": [{ "name": "closed", "document": document }] });
+        let remarks = crate::kind::Configurable::remarks(
+            &super::S3,
+            &crate::golden::name("files"),
+            &serde_json::from_value(spec).unwrap(),
+        );
+        remarks.iter().any(|line| line.contains("`closed` matches nothing"))
+    };
+    assert!(is_named("arn:aws:s3:::") && !is_named("arn:aws:s3:::*"));
+}

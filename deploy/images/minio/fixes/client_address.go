@@ -98,6 +98,10 @@ func initConsoleServer() (*consoleapi.Server, error) {
 	}
 	next := server.GetHandler()
 	server.SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if sharesNoObject(r) {
+			http.Error(w, "This link does not lead to an object.", http.StatusForbidden)
+			return
+		}
 		r.Header.Set(forwardedForHeader, clientAddress(r).String())
 		next.ServeHTTP(w, r)
 	}))

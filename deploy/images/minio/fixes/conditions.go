@@ -138,7 +138,12 @@ func formConditionValues(r *http.Request, form http.Header, cred auth.Credential
 // checkRequestAuthTypeWithVID authorizes one entry of DeleteObjects, whose version is in the request's body.
 func checkRequestAuthTypeWithVID(ctx context.Context, r *http.Request, action policy.Action, bucket, object, version string) APIErrorCode {
 	r = r.WithContext(context.WithValue(r.Context(), deletedVersionKey{}, version))
-	return upstreamCheckRequestAuthTypeWithVID(ctx, r, action, bucket, object, version)
+	code := upstreamCheckRequestAuthTypeWithVID(ctx, r, action, bucket, object, version)
+	if code == ErrNone && (object == "" || !IsValidObjectPrefix(object)) {
+		// The policy has matched the key as written, but the drives would resolve it, even into another bucket (SN-2026-020).
+		return ErrInvalidObjectName
+	}
+	return code
 }
 
 func effectiveHeaders(r *http.Request, query url.Values) http.Header {

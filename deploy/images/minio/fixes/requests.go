@@ -6,10 +6,18 @@
 package cmd
 
 import (
+	"context"
+	"encoding/base64"
+	"io"
+	"math"
 	"net/http"
+	"net/url"
+	"path"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/minio/minio/internal/hash"
 )
 
 func init() {
@@ -80,6 +88,20 @@ func signatureOmits(r *http.Request, header string) bool {
 	return query.Has("X-Amz-Credential") && !slices.Contains(strings.Split(query.Get("X-Amz-SignedHeaders"), ";"), header)
 }
 
+// isReqAuthenticated also verifies the body of a presigned request whose hash is in the header (SN-2026-012).
+func isReqAuthenticated(ctx context.Context, r *http.Request, region string, service serviceType) APIErrorCode {
+	code := upstreamIsReqAuthenticated(ctx, r, region, service)
+	if code != ErrNone || !isRequestPresignedSignatureV4(r) || r.Form.Has(payloadHashHeader) || skipContentSha256Cksum(r) {
+		return code
+	}
+	body, err := hash.NewReader(ctx, io.LimitReader(r.Body, math.MaxInt64), -1, "", r.Header.Get(payloadHashHeader), -1)
+	if err != nil {
+		return ErrContentSHA256Mismatch
+	}
+	r.Body = body
+	return ErrNone
+}
+
 func hasReplicationField(fields map[string][]string) bool {
 	for name := range fields {
 		if isReplicationField(name) {
@@ -107,6 +129,21 @@ func (objectAPIHandlers) SelectObjectContentHandler(w http.ResponseWriter, r *ht
 // ReadMultiple is disabled because of CVE-2026-42600. No server calls it.
 func (*storageRESTServer) ReadMultiple(w http.ResponseWriter, r *http.Request) {
 	writeErrorResponse(r.Context(), w, *disabled("This internode call"), r.URL)
+}
+
+// sharesNoObject reports whether a request to the console would make it fetch anything but an object, such as the server's
+// metrics (SN-2026-014).
+func sharesNoObject(r *http.Request) bool {
+	if !strings.HasPrefix(path.Clean(r.URL.Path), "/api/v1/download-shared-object/") {
+		return false
+	}
+	link, decodeError := base64.RawURLEncoding.DecodeString(path.Base(path.Clean(r.URL.Path)))
+	target, err := url.Parse(string(link))
+	if decodeError != nil || err != nil {
+		return true
+	}
+	bucket, object := path2BucketObject(path.Clean("/" + target.Path))
+	return bucket == minioReservedBucket || object == ""
 }
 
 func denied(message string) *APIError {
