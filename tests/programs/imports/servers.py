@@ -38,7 +38,7 @@ class Server:
         self.address = loopback()
         mounts = {"/data": lab.directory(UID), "/muster:ro": lab.file("patroni.yml", f"connect_address: {self.address}:5432"),
                   "/package:ro": ROOT / "coordinator/kinds/src/postgres"}
-        self.name = lab.start("postgres-17", UID, mounts, "sh", "-ec", START, self.address, options=[f"--tmpfs=/run/postgresql:uid={UID}"])
+        self.name = lab.start(lab.image, UID, mounts, "sh", "-ec", START, self.address, options=[f"--tmpfs=/run/postgresql:uid={UID}"])
         wait("the server", lambda: self.sql("SELECT 1", "postgres", "postgres"))
         self.sql("CREATE ROLE app LOGIN REPLICATION; CREATE DATABASE shop OWNER app; CREATE SCHEMA muster", "postgres", "postgres")
 
@@ -50,6 +50,8 @@ class Server:
 
 
 class Import(Lab):
+    image = "postgres-17"
+
     def setUp(self):
         super().setUp()
         self.source, self.target = Server(self), Server(self)

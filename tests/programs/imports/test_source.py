@@ -101,3 +101,17 @@ class Source(Import):
         self.assertIn('these schemas are excluded: "Auth*"', self.finish()["omissions"])
         self.source.sql('INSERT INTO "Auth*".users DEFAULT VALUES', "postgres")
         self.assertEqual(self.target.sql(f"{COUNT}; SELECT to_regnamespace('\"Auth*\"')"), "2")
+
+
+class Version18(Import):
+    image = "postgres-18"
+
+    def test_a_generated_column_in_the_replica_identity_is_refused(self):
+        self.source.sql("""CREATE TABLE sums (a int, twice int GENERATED ALWAYS AS (2 * a) STORED); ALTER TABLE sums REPLICA IDENTITY FULL;
+                           INSERT INTO sums VALUES (1)""")
+        self.assertRegex(self.problems(), "generated column.*public.sums")
+        self.source.sql("ALTER TABLE sums ADD PRIMARY KEY (a), REPLICA IDENTITY DEFAULT")
+        self.begin()
+        self.source.sql("UPDATE sums SET a = 2")
+        self.finish()
+        self.assertEqual(self.target.sql("TABLE sums"), "2|4")

@@ -4,6 +4,7 @@ import sys
 import unittest
 from importlib import import_module
 from pathlib import Path
+from types import SimpleNamespace
 
 import fakes  # noqa: F401 - replaces psycopg
 
@@ -45,3 +46,11 @@ class Selection(unittest.TestCase):
         self.assertEqual(self.select(shop="done"), "shop")
         with self.assertRaises(record.Refused):
             self.select(shop="done", blog="aborted")
+
+
+class Versions(unittest.TestCase):
+    def test_a_minor_version_that_cannot_export_a_snapshot_is_refused(self):
+        target, source = (SimpleNamespace(info=SimpleNamespace(server_version=version)) for version in (170002, 120003))
+        with self.assertRaises(record.Refused) as caught:
+            import_module("muster_import.check").check(target, source, record.decode(Format.stored))
+        self.assertIn("12.10 or later", caught.exception.json["hint"])

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use super::report::Report;
 use crate::client::{Client, WATCH_RETRY};
-use crate::commands::{exec, status};
+use crate::commands::{exec, logs, status};
 use crate::console::Console;
 use crate::exit::{self, Exit, Failure};
 use crate::output::{Tone, clean, visible};
@@ -27,6 +27,7 @@ macro_rules! modules {
 const MODULES: &[(&str, &str)] = modules![
     "session" "catalog" "record" "fence" "teardown" "staging" "tools" "trial" "check" "transfer" "verify" "cutover" "main"
 ];
+const STALLED: &str = "import-stalled";
 /// The longest wait for a primary, and the time between two attempts.
 const FAILOVER: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_secs(2);
@@ -63,7 +64,7 @@ impl Remote<'_> {
         loop {
             let outcome = match self.primary().await? {
                 Some((member, slot)) => tokio::select! {
-                    outcome = self.attempt(&slot, command, &input, |text| { heard = Instant::now(); show(text); }) => outcome,
+                    outcome = self.attempt((member, &slot), command, &input, |text| { heard = Instant::now(); show(text); }) => outcome,
                     () = self.replaced(member) => Err(anyhow!("the primary has changed")),
                 },
                 None => Err(anyhow!("{} has no primary", self.service)),
@@ -108,7 +109,7 @@ impl Remote<'_> {
 
     async fn attempt(
         &self,
-        slot: &Slot,
+        (member, slot): (MemberId, &Slot),
         command: &str,
         input: &Value,
         mut show: impl FnMut(&str),
@@ -122,7 +123,7 @@ impl Remote<'_> {
         )
         .await?;
         to.send(ExecInput { data: format!("{input}\n").into(), ..Default::default() }).await.ok();
-        let (mut pending, mut last) = (Vec::new(), None);
+        let (mut pending, mut last, mut refusal) = (Vec::new(), None, None);
         let code = exec::receive(output, |data, errors| {
             pending.extend_from_slice(data);
             while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
@@ -130,12 +131,7 @@ impl Remote<'_> {
                     Message::Progress(text) => show(&text),
                     Message::Result(report) => last = Some(Ok(*report)),
                     Message::Retry(why) => last = Some(Err(anyhow!(clean(&why)))),
-                    Message::Error(it) => {
-                        last = Some(Err(Failure::new(Exit::Error, visible(&it.message))
-                            .code(it.code)
-                            .hint(clean(&it.hint))
-                            .into()));
-                    }
+                    Message::Error(it) => refusal = Some(it),
                 }
             }
             self.console.raw_note(errors)
@@ -149,6 +145,26 @@ impl Remote<'_> {
             )
             .into());
         }
-        last.context("the step was interrupted")?
+        let Some(mut refusal) = refusal else { return last.context("the step was interrupted")? };
+        if refusal.code == STALLED {
+            let lines = logs::recent(self.client, slot, member).await.unwrap_or_default();
+            let lines =
+                Vec::from_iter(lines.iter().map(|line| String::from_utf8_lossy(&line.text).into_owned()));
+            if let Some(error) = worker_error(&lines) {
+                refusal.message = format!("{}: {}", refusal.message, clean(error));
+            }
+        }
+        Err(Failure::new(Exit::Error, visible(&refusal.message))
+            .code(refusal.code)
+            .hint(clean(&refusal.hint))
+            .into())
     }
+}
+
+/// The last error of a logical replication worker in a server's log. PostgreSQL stores it nowhere else.
+fn worker_error(lines: &[String]) -> Option<&str> {
+    let pids =
+        lines.iter().rev().filter_map(|line| line.split_once("apply worker\" (PID ")?.1.split_once(')'));
+    pids.map(|(pid, _)| format!("[{pid}] ERROR:"))
+        .find_map(|prefix| lines.iter().find_map(|line| Some(line.split_once(&prefix)?.1.trim())))
 }

@@ -49,14 +49,21 @@ def refusals():
         step(f"start db --from {source.url}", says="is copied")
         name = view("import postgres status db")["name"]
         timeouts = [sql(view("conn db --ca /muster/ca.pem")[part][0], "SHOW wal_receiver_timeout") for part in ("write", "read")]
-        assert timeouts == ["1min", "5s"], timeouts
+        assert timeouts[1] == "5s", timeouts
+        worker = lab.superuser("db", "SELECT pid FROM pg_stat_subscription")
+        # A source that decodes a large transaction is silent for as long.
+        source.pause_sender(8)
+        assert lab.superuser("db", "SELECT pid FROM pg_stat_subscription") == worker, "replication timed out"
         muster("service remove db --destroy-data", code=3, says=f"holds the slot {name}")
         sql(lab.url("db", "small"), "CREATE TABLE early ()")
         refused("no longer empty")
         sql(lab.url("db", "small"), "DROP TABLE early")
         lab.superuser("db", f"\\c {name}\nINSERT INTO keyless VALUES (1)")
         refused("public.keyless differ")
-        lab.superuser("db", f"\\c {name}\nDELETE FROM keyless")
+        lab.superuser("db", f"\\c {name}\nDELETE FROM keyless; ALTER TABLE keyless ADD CONSTRAINT in_the_way CHECK (id <> 7)")
+        source.sql("INSERT INTO keyless VALUES (7)")
+        step("status db", code=1, says='violates check constraint "in_the_way"')
+        lab.superuser("db", f"\\c {name}\nALTER TABLE keyless DROP CONSTRAINT in_the_way")
         with background([*source.psql, "small", "owner"], "BEGIN; INSERT INTO keyless VALUES (2) RETURNING id;") as open_transaction:
             open_transaction.stdout.readline()
             refused("long transaction")

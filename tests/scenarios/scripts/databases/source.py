@@ -30,6 +30,10 @@ class Source:
     def sql(self, statements, **options):
         return run([*self.psql, self.database, "owner"], statements, **options)
 
+    def pause_sender(self, seconds):
+        pid = self.sql("SELECT active_pid FROM pg_replication_slots")
+        run([*self.psql[:4], "sh", "-ec", f"kill -STOP {pid}; sleep {seconds}; kill -CONT {pid}"])
+
     def slots(self):
         return self.sql("SELECT slot_name FROM pg_replication_slots UNION SELECT pubname FROM pg_publication")
 

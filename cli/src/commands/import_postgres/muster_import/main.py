@@ -184,7 +184,7 @@ def _lag(job: Import) -> int:
                 return max(0, int(source.execute(query, (job.name,)).fetchone()[1]))
             if is_late:
                 raise Refused("import-stalled", f"replication has failed {errors} times and makes no progress, and the source is retaining WAL",
-                              "read the error of the logical replication worker with `muster logs`, or run `abort`")
+                              "remove the cause, which `muster logs` shows in full, or run `abort`")
             time.sleep(0.1)
 
 
