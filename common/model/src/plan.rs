@@ -54,6 +54,15 @@ pub fn previous_secret(name: &str) -> String {
     format!("{name}@previous")
 }
 
+/// The suffix of [`retained_secret`].
+pub const RETAINED_SUFFIX: &str = "@retained";
+
+/// The name under which a user's old password is stored while apps still log in with it. Only in state format 6.
+#[must_use]
+pub fn retained_secret(name: &str) -> String {
+    format!("{name}{RETAINED_SUFFIX}")
+}
+
 /// Everything a host must have, at one generation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HostPlan {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use muster_core::plan::{Plans, secret_names};
 use muster_core::state::State;
 use muster_model::ids::{Generation, HostId};
-use muster_model::plan::{HostPlan, previous_secret};
+use muster_model::plan::{HostPlan, RETAINED_SUFFIX, previous_secret};
 use muster_model::spec::DECLARED_SECRET_PREFIX;
 use muster_proto::agents::{PlanUpdate, to_agent};
 use muster_runtime::clock::next_tick;
@@ -60,8 +60,10 @@ impl Leader {
     fn update(&self, state: &State, host: &HostId, plan: &HostPlan) -> Option<PlanUpdate> {
         let mut secrets = HashMap::new();
         let mut names = secret_names(plan);
-        // Without a declared secret, the agent holds only the members that need it.
-        names.retain(|name| !name.starts_with(DECLARED_SECRET_PREFIX) || state.secrets.contains_key(name));
+        // Without a declared or retained secret, the agent holds only the members that need it.
+        let may_lack =
+            |name: &str| name.starts_with(DECLARED_SECRET_PREFIX) || name.ends_with(RETAINED_SUFFIX);
+        names.retain(|name| !may_lack(name) || state.secrets.contains_key(name));
         let before =
             names.iter().map(|name| previous_secret(name)).filter(|name| state.secrets.contains_key(name));
         let before: Vec<String> = before.collect();

@@ -160,7 +160,7 @@ pub struct RecoveryDrill {
     pub duration_ms: Millis,
     /// The platform snapshot that it recovered.
     pub snapshot: String,
-    /// Why it failed; absent if it passed.
+    /// Why it failed; null if it passed.
     pub failure: Option<String>,
 }
 

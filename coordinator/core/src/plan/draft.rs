@@ -119,7 +119,8 @@ impl<'a> Source<'a> {
             owner,
             uses: uses.collect(),
             contents: row.pins.replaced(revision),
-            secret_versions: super::secret_versions::rotated(row)
+            secret_versions: super::secret_versions::rotated(state, row, spec)
+                .into_iter()
                 .chain(super::secret_versions::of(state, spec)?)
                 .collect(),
             routing: super::routing::of(state, service, spec),

@@ -18,9 +18,9 @@ use crate::facts::restore::refuses_clients;
 use crate::facts::{child_peers, kind_of, peers_of, rehearsal};
 use crate::kind::connection::{Connection, ServiceAddress};
 use crate::kind::{CA_SECRET, parts, tls};
-use crate::kinds::Rehearsal;
+use crate::kinds::{Rehearsal, interim_logins};
 use crate::state::format::FORMAT_4;
-use crate::state::{Member, State};
+use crate::state::{Member, Rendering, State};
 
 const HOSTS: &str = "/etc/hosts";
 /// Present in a rendering whose [`HOSTS`] is Muster's, and not the application's own.
@@ -68,6 +68,7 @@ impl<'a> AllLinks<'a> {
         }
         let rendered = |path: &str| rendering.rendered.files.iter().find(|file| file.path == path);
         links.files.retain(|file| rendered(&file.path).is_none());
+        self.use_interim_logins(member, rendering, &mut links.files);
         links.addresses.retain(|link| member.addresses.iter().any(|own| own.network == link.network));
         if let Some(hosts) = rendered(NAMES).and_then(|_| rendered(HOSTS)) {
             let content = renamed(&hosts.content, &links.addresses) + &self.gateways.host_lines(member);
@@ -76,6 +77,19 @@ impl<'a> AllLinks<'a> {
             }
         }
         links
+    }
+
+    fn use_interim_logins(&self, member: &Member, rendering: &Rendering, files: &mut [FileSpec]) {
+        let Some(row) = self.state.services.get(&member.slot.service) else { return };
+        let spec = row.spec_at(rendering.revision).unwrap_or(&row.spec);
+        for login in interim_logins(spec, &rendering.rendered.options.secret_versions) {
+            let directory = format!("/muster/{}/", login.service);
+            for file in files.iter_mut() {
+                if let Some(part) = file.path.strip_prefix(&directory) {
+                    file.content = login.part(part, &file.content);
+                }
+            }
+        }
     }
 }
 

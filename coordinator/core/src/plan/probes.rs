@@ -3,7 +3,9 @@
 use muster_model::capabilities::CLASSES;
 use muster_model::plan::{ProbeSpec, Rendered};
 
+use super::secret_versions::retained_of;
 use crate::facts::{comparisons, fences, kind_of, restriction};
+use crate::kind::overlap::user_of;
 use crate::kind::restriction::probe;
 use crate::state::format::FORMAT_5;
 use crate::state::{Member, State};
@@ -18,11 +20,17 @@ pub fn added(state: &State, member: &Member) -> impl Iterator<Item = ProbeSpec> 
         .chain(comparisons::is_reporting(state, member).then(crate::kinds::gateway::rollout::probe))
 }
 
-/// The plan's hash covers this edit through the name of the restriction's probe.
+/// The plan's hash covers these edits through the name of the restriction's probe, and the versions of the secrets.
 pub fn edit_files(state: &State, member: &Member, rendered: &mut Rendered) {
     let name = &member.slot.service;
     if let Some(kind) = restriction::of_kind(state, name) {
         kind.edit(rendered, restriction::limit(state, name).is_some());
+    }
+    let root = state.root(name);
+    for (_, user) in retained_of(state, root).filter_map(|(secret, _)| user_of(secret)) {
+        if let Some(kind) = state.services.get(root).and_then(|row| kind_of(row)?.secret_rotation()) {
+            kind.accept_retained(rendered, root, user);
+        }
     }
 }
 

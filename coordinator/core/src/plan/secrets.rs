@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::ids::Name;
+use muster_model::plan::retained_secret;
 use muster_model::spec::{declared_name, declared_secret};
 use muster_model::view::{Declaration, SecretSource, SecretView};
 
-use super::links::AllLinks;
 use super::secret_clients::Clients;
 use crate::facts::secrets::users_of;
 use crate::facts::{kind_of, secrets_of};
@@ -19,8 +19,7 @@ use crate::state::{OperationKind, Rendering, SecretRow, Service, State};
 #[must_use]
 pub fn list(state: &State, only: Option<&Name>) -> Vec<SecretView> {
     let services = state.services.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
-    let links = AllLinks::of(state);
-    services.flat_map(|(name, service)| of_service(state, &links, name, service)).collect()
+    services.flat_map(|(name, service)| of_service(state, name, service)).collect()
 }
 
 /// The secrets of applications and routes, including those without a value or a declaration; with `only`, those that
@@ -86,7 +85,7 @@ pub fn removal_refusal(state: &State, name: &Name) -> Option<String> {
     ))
 }
 
-fn of_service(state: &State, links: &AllLinks<'_>, name: &Name, service: &Service) -> Vec<SecretView> {
+fn of_service(state: &State, name: &Name, service: &Service) -> Vec<SecretView> {
     let view = |(secret, row): (&String, &SecretRow)| {
         let rotation = rotation(service, secret);
         SecretView {
@@ -99,11 +98,20 @@ fn of_service(state: &State, links: &AllLinks<'_>, name: &Name, service: &Servic
             refused: rotation.is_err(),
             rotation: rotation.map_or_else(
                 |why| why,
-                |rotation| rotation.clients + &Clients::of(state, links, secret).remark(),
+                |rotation| {
+                    rotation.clients + &Clients::of(state, secret).remark() + unfinished(state, secret)
+                },
             ),
         }
     };
     rows(state, name, service).map(view).collect()
+}
+
+fn unfinished(state: &State, secret: &str) -> &'static str {
+    match state.secrets.contains_key(&retained_secret(secret)) {
+        true => "; the password from before the last rotation stays valid until these updates are complete",
+        false => "",
+    }
 }
 
 /// The secrets that a service uses now. Others, such as a removed user's password, are kept in case they are needed again,
@@ -155,8 +163,7 @@ pub fn rotation_of(state: &State, service: &Name, which: &str) -> Result<Operati
         rotation(row, &name)?;
         wanted.insert(name, version.to_string());
     }
-    let links = AllLinks::of(state);
-    if let Some(app) = wanted.keys().find_map(|secret| Clients::of(state, &links, secret).not_updatable()) {
+    if let Some(app) = wanted.keys().find_map(|secret| Clients::of(state, secret).not_updatable()) {
         return Err(format!(
             "the members of `{app}` would keep the old password, because its update is paused or on hold; \
              see `muster status {app}`, and complete the update or roll it back first"

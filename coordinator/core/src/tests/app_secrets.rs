@@ -132,7 +132,7 @@ fn a_rotated_password_rolls_an_app_only_after_the_database_accepts_it() {
     world.run_for(Millis::seconds(60));
     let all = crate::plan::secrets::list(&world.state, None);
     let effect = &all.iter().find(|it| it.name == "pg-main/user-app").unwrap().rotation;
-    assert!(effect.ends_with("follows for reads-file, web"), "{effect}");
+    assert!(effect.contains("follows for reads-file, web, whose"), "{effect}");
     let mut held = world.state.clone();
     held.services.get_mut(&name("web")).into_iter().for_each(|row| row.held = Some(row.revision));
     assert!(rotation_of(&held, &name("pg-main"), "app").unwrap_err().contains("`web`"));

@@ -72,6 +72,7 @@ mod old_volumes;
 mod operation_entries;
 mod operations;
 mod outages;
+mod overlap;
 mod per_host;
 mod placing;
 mod plans;

@@ -2,13 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use muster_model::backup::{RecoveryDrill, RecoveryOrigin};
 use muster_model::ids::{BootId, Generation, LogIndex, MemberId, Revision, Slot};
 use muster_model::observed::{ContainerState, EngineStatus, MemberStatus, Report};
 use muster_model::time::Timestamp;
+use muster_property::committed;
 
+use super::outages::fixture;
 use super::*;
 use crate::observe::reports::from_report;
 use crate::recovery::incarnation::{Beginning, begin};
+use crate::state::format::{decode_command, decode_state, encode_command, encode_state};
+use crate::state::platform_backup::PlatformBackupChange;
 
 pub fn status(member: u64, slot: &str) -> MemberStatus {
     MemberStatus {
@@ -130,4 +135,22 @@ fn of_members_that_a_host_invents_only_some_go_into_the_log() {
     let found = inventories(&world, &report(&world, Generation { incarnation, counter: 0 }, invented));
     let named = found[0].as_ref().unwrap().len();
     assert!((1..=100).contains(&named), "{named}");
+}
+
+#[test]
+fn the_records_of_a_recovery_drill_are_read_whole() {
+    let drill =
+        RecoveryDrill { at: Timestamp(1), duration_ms: Millis(2), snapshot: "3".to_owned(), failure: None };
+    let mut state = World::new(1).state;
+    let row = &mut state.platform_backup;
+    row.failed_drill = Some(RecoveryDrill { failure: Some("damaged".to_owned()), ..drill.clone() });
+    row.recovered = Some(RecoveryOrigin { drill: true, ..RecoveryOrigin::default() });
+    row.passed_drill = Some(drill.clone());
+    let bytes = committed(&fixture("state-6-drill.json"), || encode_state(&state));
+    assert_eq!(decode_state(&bytes).unwrap().platform_backup, state.platform_backup);
+
+    let command =
+        Command::internal(CommandKind::PlatformBackup(Box::new(PlatformBackupChange::Drilled(drill))));
+    let entry = committed(&fixture("command-6-drill.json"), || encode_command(&command));
+    assert_eq!(decode_command(&entry).unwrap().what, command.what);
 }

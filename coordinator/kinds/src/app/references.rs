@@ -13,6 +13,7 @@ use super::oidc::{self, Oidc};
 use super::settings::Use;
 use crate::kind;
 use crate::kind::connection::Connection;
+use crate::kind::overlap::InterimLogin;
 use crate::kind::tls;
 
 const SECRET: &str = "${secret:";
@@ -145,6 +146,18 @@ impl Scope {
         };
         let oidc = client.and_then(|client| client.parts(platform));
         Self { connections: uses.iter().map(connection).collect(), oidc }
+    }
+
+    /// The same with these logins in place of the users' own.
+    pub fn with_interim(mut self, logins: &[InterimLogin]) -> Self {
+        for login in logins {
+            for (part, value) in
+                self.connections.get_mut(&login.service).into_iter().flat_map(|it| &mut it.parts)
+            {
+                *value = login.part(part, value);
+            }
+        }
+        self
     }
 
     /// Resolves the references of a text. Whether its secrets are declared is not checked, because a rollback can restore a

@@ -8,6 +8,7 @@ use muster_model::plan::{
     Ask, ContainerOptions, FileSpec, HttpAsk, Limits, OnChange, PortSpec, Rendered, SharedVolume, VolumeSpec,
 };
 
+use super::interim_logins;
 use super::references::Scope;
 use super::settings::{AppProbe, AppVolume, Settings, Use};
 use crate::kind;
@@ -96,7 +97,8 @@ struct Templates {
 
 impl Templates {
     fn resolve(context: &RenderContext<'_>, settings: &Settings) -> Self {
-        let scope = Scope::new(&settings.uses, settings.oidc.as_ref(), context.platform);
+        let scope = Scope::new(&settings.uses, settings.oidc.as_ref(), context.platform)
+            .with_interim(&interim_logins(context.spec, context.secret_versions));
         let mut all = Self::default();
         for file in &settings.files {
             all.files.push(parts::file(
@@ -158,12 +160,14 @@ fn ports(context: &RenderContext<'_>, settings: &Settings) -> Vec<PortSpec> {
 fn connection_files(context: &RenderContext<'_>, using: &Use) -> Vec<FileSpec> {
     let Some(used) = context.uses.get(&using.service) else { return Vec::new() };
     let Some(kind) = kind(used.spec.kind.as_str()) else { return Vec::new() };
+    let interim = interim_logins(context.spec, context.secret_versions);
     kind.endpoints(&using.service, used.spec, &used.peers, &used.children, using.user.as_deref())
         .into_iter()
         .filter(|endpoint| endpoint.role != CONSOLE)
         .map(|endpoint| {
             let path = format!("/muster/{}/{}", using.service, endpoint.role);
-            parts::file(&path, endpoint.url.replace(tls::CA, tls::CA_FILE), 0o400, OnChange::None)
+            let url = interim.iter().fold(endpoint.url, |url, login| login.part("url", &url));
+            parts::file(&path, url.replace(tls::CA, tls::CA_FILE), 0o400, OnChange::None)
         })
         .collect()
 }

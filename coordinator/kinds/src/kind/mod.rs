@@ -31,6 +31,7 @@ mod lifecycle;
 pub(crate) mod lost_members;
 pub(crate) mod metrics;
 pub mod monitor;
+pub mod overlap;
 pub mod parts;
 mod policy;
 pub mod prerequisites;

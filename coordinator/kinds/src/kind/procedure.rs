@@ -57,6 +57,10 @@ pub enum ProcedureStep {
     Promote(Vec<String>),
     /// Delete the previous values of these secrets.
     ForgetPrevious(Vec<String>),
+    /// Keep the current values of these passwords for the apps that use them.
+    Retain(Vec<String>),
+    /// Delete the retained values of these passwords.
+    ForgetRetained(Vec<String>),
     /// Wait, for this reason.
     Wait(Reason),
     /// The procedure succeeded.

@@ -6,15 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use muster_model::ids::MemberId;
+use muster_model::ids::{MemberId, Name};
 use muster_model::observed::TaskOutcome;
-use muster_model::plan::{Guard, TaskKind, next_secret, previous_secret};
+use muster_model::plan::{Guard, Rendered, TaskKind, next_secret, previous_secret};
 use muster_model::reason::Reason;
 use muster_model::spec::ServiceSpec;
 use muster_state::model::procedure::Procedure;
 use muster_state::state::SecretRow;
 use muster_state::state::command::TaskDraft;
 
+use super::overlap::Overlap;
 use super::{ProcedureStep, ServiceFacts, parts, reason};
 
 /// Changes the passwords of a running service.
@@ -38,6 +39,29 @@ pub trait SecretRotation: Sync {
     /// Labelled tasks that verify that the new values work.
     fn confirm(&self, _service: &ServiceFacts<'_>, _secrets: &[String]) -> Vec<(String, TaskDraft)> {
         Vec::new()
+    }
+
+    /// How apps keep a valid login; `None` if they cannot.
+    fn overlap(&self) -> Option<Overlap> {
+        None
+    }
+
+    /// Whether [`Self::overlap`] works for this user on this member.
+    fn can_overlap(&self, _spec: &ServiceSpec, _user: &str, _member: &Rendered) -> bool {
+        true
+    }
+
+    /// Makes a member of the service, or of a child, accept the retained password of `user`. The edit is not stored.
+    fn accept_retained(&self, _rendered: &mut Rendered, _service: &Name, _user: &str) {}
+
+    /// The task that creates or removes the interim login of `user`; `None` if no member can run it.
+    fn set_interim(&self, _service: &ServiceFacts<'_>, _user: &str, _exists: bool) -> Option<TaskDraft> {
+        None
+    }
+
+    /// Whether [`Self::set_interim`] has had its effect.
+    fn is_interim_set(&self, outcome: &TaskOutcome) -> bool {
+        matches!(outcome, TaskOutcome::Done { .. })
     }
 }
 
@@ -79,6 +103,11 @@ pub fn next_values_needed(procedure: &Procedure, secrets: &BTreeMap<String, Secr
     wanted.map(|(name, _)| next_secret(name)).filter(|next| !secrets.contains_key(next)).collect()
 }
 
+/// Whether the new values have become current.
+pub fn is_promoted(procedure: &Procedure, secrets: &BTreeMap<String, SecretRow>) -> bool {
+    requested(procedure).all(|(name, before)| secrets.get(name).is_some_and(|row| row.version > before))
+}
+
 /// The next step of a rotation.
 pub fn proceed(
     kind: &dyn SecretRotation,
@@ -93,8 +122,7 @@ pub fn proceed(
     if !next_values_needed(procedure, service.secrets).is_empty() {
         return ProcedureStep::Wait(reason::generating_passwords());
     }
-    let version = |name: &str| service.secrets.get(name).map_or(0, |row| row.version);
-    let promoted = requested(procedure).all(|(name, before)| version(name) > before);
+    let promoted = is_promoted(procedure, service.secrets);
     let whole = names.iter().any(|name| stops(kind, service, name));
     let members: Vec<MemberId> = service.members.iter().map(|member| member.member).collect();
     let before = || next_task(service, kind.introduce(service, &names), answers);
@@ -160,7 +188,7 @@ fn all_ready(service: &ServiceFacts<'_>) -> Option<ProcedureStep> {
 }
 
 /// The first task that has not succeeded yet.
-fn next_task(
+pub fn next_task(
     service: &ServiceFacts<'_>,
     tasks: Vec<(String, TaskDraft)>,
     answers: &[(String, TaskOutcome)],

@@ -53,6 +53,7 @@ use crate::kind::engine_version::Versions;
 use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::monitor::Monitor;
+use crate::kind::overlap::Overlap;
 use crate::kind::publish::{self, Publish};
 use crate::kind::restriction::Restriction;
 use crate::kind::rotate::{self, Rotation};
@@ -169,7 +170,13 @@ impl Kind for Mariadb {
         if defaults_1::runs_image_supervisor(Settings::of(spec).defaults) {
             &[render::DONOR]
         } else {
-            &[supervisor::PACKAGE, render::DONOR, supervisor::SYNCED_INSTALL, supervisor::PACED_TRANSFERS]
+            &[
+                supervisor::PACKAGE,
+                render::DONOR,
+                supervisor::SYNCED_INSTALL,
+                supervisor::PACED_TRANSFERS,
+                supervisor::TWO_PASSWORDS,
+            ]
         }
     }
 
@@ -415,8 +422,20 @@ impl SecretRotation for Mariadb {
             return Err(reason::router_cannot_rotate(router.name()));
         }
         Ok(Rotation::smooth(
-            "open sessions stay connected; a user has one password, so new logins with the old one fail within a second",
+            "open sessions stay connected; other clients need the new password once the rotation has ended",
         ))
+    }
+
+    fn overlap(&self) -> Option<Overlap> {
+        Some(Overlap::TwoPasswords)
+    }
+
+    fn can_overlap(&self, _spec: &ServiceSpec, _user: &str, member: &Rendered) -> bool {
+        (supervisor::TWO_PASSWORDS.is_in)(member)
+    }
+
+    fn accept_retained(&self, rendered: &mut Rendered, service: &Name, user: &str) {
+        supervisor::accept_retained(rendered, service, user);
     }
 
     /// Every member gets the task, but only the writer changes the passwords. Galera replicates the change.

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use muster_model::ids::Name;
 use muster_model::plan::{FileSpec, OnChange, Rendered};
 use serde_json::{Value, json};
 
 use super::settings::{Mode, Settings};
 use super::tuning;
 use crate::kind::correction::{Correction, Part, Severity};
+use crate::kind::overlap::retained_password;
 use crate::kind::parts;
 
 pub const DIRECTORY: &str = "/muster/scripts";
@@ -80,6 +82,29 @@ pub const PACED_TRANSFERS: Correction = Correction {
     is_in: |rendered| rendered.files.iter().any(|file| file.path == PACING_SCRIPT),
     parts: &[Part::File(PACING_SCRIPT), Part::File(MEMBER_SCRIPT)],
 };
+
+const ACCOUNTS_SCRIPT: &str = "/muster/scripts/muster_mariadb/accounts.py";
+/// The suffix of the file with a user's old password.
+const RETAINED: &str = ".retained";
+
+pub const TWO_PASSWORDS: Correction = Correction {
+    code: "mariadb-two-passwords",
+    summary: "during a rotation, a user's old password stays valid until its apps have the new one",
+    severity: Severity::Normal,
+    is_in: |rendered| {
+        rendered.files.iter().any(|file| file.path == ACCOUNTS_SCRIPT && file.content.contains(RETAINED))
+    },
+    parts: &[Part::File(ACCOUNTS_SCRIPT)],
+};
+
+/// Adds a user's old password beside the current one.
+pub fn accept_retained(rendered: &mut Rendered, service: &Name, user: &str) {
+    let path = format!("/muster/secrets/user-{user}");
+    if let Some(current) = rendered.files.iter().find(|file| file.path == path) {
+        let content = retained_password(service, user);
+        rendered.files.push(FileSpec { path: path + RETAINED, content, ..current.clone() });
+    }
+}
 
 fn extends_image_script(rendered: &Rendered) -> bool {
     rendered.files.iter().any(|file| file.path.strip_prefix(DIRECTORY) == Some("/image.py"))

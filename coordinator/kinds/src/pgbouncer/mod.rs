@@ -22,6 +22,8 @@ use crate::kind::{
 const IMAGE: &str = "muster/pgbouncer:1.24";
 /// The port for clients.
 pub const PORT: u16 = 6432;
+/// The logins of clients.
+pub const USERS_FILE: &str = "/muster/users.txt";
 /// Seconds after which a paused pooler resumes, whoever paused it.
 pub const PAUSE_LIMIT_SECONDS: u64 = 30;
 

@@ -90,7 +90,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
     let mut files = vec![
         parts::file("/muster/pgbouncer.ini", config(context, settings), 0o444, reload()),
         parts::file("/muster/hba.conf", hba, 0o444, reload()),
-        parts::file("/muster/users.txt", users.concat(), 0o400, reload()),
+        parts::file(super::USERS_FILE, users.concat(), 0o400, reload()),
         parts::file(TIMER, include_str!("pause-timer.pl").to_owned(), 0o444, OnChange::Restart),
         // The owner's name is added to the hosts file of a member that has `/muster/names`.
         parts::file("/etc/hosts", "127.0.0.1 localhost\n".to_owned(), 0o444, OnChange::None),

@@ -73,6 +73,7 @@ use crate::kind::engine_version::Versions;
 use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::monitor::Monitor;
+use crate::kind::overlap::Overlap;
 use crate::kind::publish::{self, Publish};
 use crate::kind::restriction::Restriction;
 use crate::kind::rotate::Rotation;
@@ -485,6 +486,18 @@ impl SecretRotation for Postgres {
 
     fn confirm(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
         rotate::confirm(service, secrets)
+    }
+
+    fn overlap(&self) -> Option<Overlap> {
+        Some(Overlap::InterimLogin)
+    }
+
+    fn accept_retained(&self, rendered: &mut Rendered, service: &Name, user: &str) {
+        rotate::accept_retained(rendered, service, user);
+    }
+
+    fn set_interim(&self, service: &ServiceFacts<'_>, user: &str, exists: bool) -> Option<TaskDraft> {
+        rotate::set_interim(service, user, exists)
     }
 }
 

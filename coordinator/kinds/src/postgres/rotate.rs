@@ -1,16 +1,19 @@
 //! Password rotation of a PostgreSQL service. A role has one password at a time: `converge.py` sets the new one on the
 //! primary, and Patroni reloads its own. Open sessions are not authenticated again.
 
-use muster_model::plan::{Ask, Guard, Predicate, Probe, SqlAsk};
+use muster_model::ids::Name;
+use muster_model::plan::{Ask, Guard, Predicate, Probe, Rendered, SqlAsk, TaskKind};
 use muster_model::reason::Reason;
 use muster_state::state::command::TaskDraft;
 
 use super::decide;
 use super::render::{self, CONVERGE_MS, RELOAD_MS};
 use super::settings::Settings;
+use crate::kind::overlap::{interim_user, retained_password};
 use crate::kind::rotate::{CONFIRMED_MAX, Rotation, action, check, what};
 use crate::kind::tls::Tls;
 use crate::kind::{ServiceFacts, metrics};
+use crate::pgbouncer;
 
 /// The name prefix of a user's secret.
 const USER: &str = "user-";
@@ -19,7 +22,7 @@ const PATRONI_SECRETS: [&str; 4] = ["superuser", "replication", "rewind", "resta
 
 pub fn rotation(what: &str) -> Result<Rotation, Reason> {
     Ok(Rotation::smooth(if what.starts_with(USER) {
-        "open sessions stay connected; a role has one password, so new logins with the old one fail within a second"
+        "open sessions stay connected; a role has one password, so other clients need the new one for new logins"
     } else {
         "clients are not affected: only Muster uses this password"
     }))
@@ -61,4 +64,24 @@ pub fn confirm(service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, T
         Some((guard.name.clone(), check(leader.member, guard)))
     });
     logins.take(CONFIRMED_MAX).collect()
+}
+
+pub fn set_interim(service: &ServiceFacts<'_>, user: &str, exists: bool) -> Option<TaskDraft> {
+    let (script, verb) = (include_str!("interim_login.py"), if exists { "add" } else { "remove" });
+    let argv = ["/opt/patroni/bin/python", "-c", script, verb, user, &interim_user(user)]
+        .map(str::to_owned)
+        .to_vec();
+    let member = decide::leader(service)?.member;
+    Some(TaskDraft { member, guard: None, what: TaskKind::Exec { argv }, timeout_ms: CONVERGE_MS })
+}
+
+/// Poolers authenticate their clients themselves.
+pub fn accept_retained(rendered: &mut Rendered, service: &Name, user: &str) {
+    for file in rendered.files.iter_mut().filter(|file| file.path == pgbouncer::USERS_FILE) {
+        file.content.push_str(&format!(
+            "\"{}\" \"{}\"\n",
+            interim_user(user),
+            retained_password(service, user)
+        ));
+    }
 }

@@ -72,6 +72,7 @@ use crate::kind::engine_version::Versions;
 use crate::kind::front::Front;
 use crate::kind::metrics::{Source, WHAT};
 use crate::kind::monitor::{Monitor, blocked_update};
+use crate::kind::overlap::Overlap;
 use crate::kind::publish::{self, Publish};
 use crate::kind::restriction::Restriction;
 use crate::kind::rotate::Rotation;
@@ -451,6 +452,14 @@ impl SecretRotation for Redis {
 
     fn confirm(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
         rotate::confirm(service, secrets)
+    }
+
+    fn overlap(&self) -> Option<Overlap> {
+        Some(Overlap::TwoPasswords)
+    }
+
+    fn accept_retained(&self, rendered: &mut Rendered, service: &Name, user: &str) {
+        rotate::accept_retained(rendered, service, user);
     }
 }
 

@@ -282,12 +282,7 @@ fn files(context: &RenderContext<'_>, settings: &Settings) -> Vec<FileSpec> {
         parts::file(CONFIG_FILE, config(context, settings), 0o400, OnChange::Restart),
         parts::file(START_FILE, script(&format!("{UNFINISHED}{padding}{start}")), 0o444, OnChange::Restart),
         parts::file("/muster/users.sh", script(USERS), 0o444, OnChange::None),
-        parts::file(
-            "/muster/users.acl",
-            users(context, settings),
-            0o400,
-            OnChange::Reload("users".to_owned()),
-        ),
+        parts::file(USERS_FILE, users(context, settings), 0o400, OnChange::Reload("users".to_owned())),
         parts::file("/muster/secrets/admin", admin, 0o400, OnChange::None),
         parts::file("/muster/peers", peers.concat(), 0o444, OnChange::None),
         parts::file(TLS_CONFIG, tls_config(settings.tls), 0o444, again),
@@ -351,6 +346,8 @@ pub fn memory(spec: &ServiceSpec, settings: &Settings) -> u64 {
 /// The server replays the transactions in its append-only file with the rights of `default`, even if that user is
 /// disabled, and skips the commands that it may not run.
 const DEFAULT_DISABLED: &str = "user default off ~* +@write +select";
+
+pub const USERS_FILE: &str = "/muster/users.acl";
 
 /// The ACL file. The `default` user is disabled unless the spec declares it.
 fn users(context: &RenderContext<'_>, settings: &Settings) -> String {

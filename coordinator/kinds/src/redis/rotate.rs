@@ -1,13 +1,18 @@
 //! Password rotation. A Redis user can have two passwords, so the old one stays valid until every member accepts the
-//! new one.
+//! new one and every app has it.
 
-use muster_model::plan::{Act, Ask, Guard, Predicate, Probe, RespAsk, RespCall, TaskKind, next_secret};
+use muster_model::ids::Name;
+use muster_model::plan::{
+    Act, Ask, Guard, Predicate, Probe, Rendered, RespAsk, RespCall, TaskKind, next_secret,
+};
 use muster_model::reason::Reason;
 use muster_state::state::command::TaskDraft;
 
 use super::render::{self, ADMIN, REPLICA, USERS_MS};
 use super::{PORT, metrics};
+use crate::kind::connection::password;
 use crate::kind::metrics::WHAT;
+use crate::kind::overlap::retained_password;
 use crate::kind::rotate::{CONFIRMED_MAX, Rotation, action, check, what};
 use crate::kind::{ServiceFacts, tls};
 
@@ -18,9 +23,7 @@ pub fn rotation(what: &str) -> Result<Rotation, Reason> {
         "admin" | "replica" | WHAT => {
             "clients are not affected: only Muster and the members use this password"
         }
-        _ => {
-            "existing connections stay open; the old password also works until every member accepts the new one"
-        }
+        _ => "existing connections stay open; the old password also works until the rotation ends",
     }))
 }
 
@@ -99,4 +102,12 @@ pub fn confirm(service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, T
         (guard.name.clone(), check(member.member, guard))
     });
     logins.take(CONFIRMED_MAX).collect()
+}
+
+pub fn accept_retained(rendered: &mut Rendered, service: &Name, user: &str) {
+    let current = format!(">{}", password(service, user));
+    for file in rendered.files.iter_mut().filter(|file| file.path == render::USERS_FILE) {
+        file.content =
+            file.content.replace(&current, &format!("{current} >{}", retained_password(service, user)));
+    }
 }

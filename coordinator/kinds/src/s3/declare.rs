@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_model::observed::TaskOutcome;
-use muster_model::plan::{Act, S3Operation, S3User, TaskKind, hash_of, next_secret};
+use muster_model::plan::{Act, S3Operation, S3User, TaskKind, hash_of, next_secret, retained_secret};
 use muster_model::reason::Reason;
 use muster_state::model::procedure::{OPERATOR_CONFIRMATION, Procedure};
 use muster_state::state::RECORD_LEN_MAX;
@@ -14,6 +14,7 @@ use serde_json::Value;
 use super::render::{secret, signed};
 use super::settings::Settings;
 use super::{reason, rights};
+use crate::kind::overlap::interim_user;
 use crate::kind::rotate::Rotation;
 use crate::kind::{ProcedureStep, ServiceFacts, parts};
 
@@ -160,7 +161,7 @@ fn calls(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<Call> {
 }
 
 /// The error of a call, unless it succeeded or had nothing to do.
-fn failure(outcome: &TaskOutcome) -> Option<String> {
+pub fn failure(outcome: &TaskOutcome) -> Option<String> {
     match outcome {
         TaskOutcome::Done { .. } => None,
         TaskOutcome::Failed { why } if ALREADY_DONE.iter().any(|code| why.contains(code)) => None,
@@ -309,7 +310,7 @@ pub fn rotation(what: &str) -> Rotation {
         let clients = "all members are restarted together: reads and writes stop for about 10 s";
         return Rotation { clients: clients.to_owned(), stops: true };
     }
-    Rotation::smooth("a user has one key: requests signed with the old one are rejected within a second")
+    Rotation::smooth("a user has one key, so other clients need the new one at once")
 }
 
 /// The task that installs the users' new keys. The servers then reject the old ones.
@@ -333,6 +334,29 @@ pub fn introduce(
         timeout_ms: TIMEOUT_MS,
     });
     task.map(|task| ("the users get their new keys".to_owned(), task)).into_iter().collect()
+}
+
+/// The task that creates or removes a user with the policy and the old key of `user`.
+pub fn set_interim(
+    service: &ServiceFacts<'_>,
+    settings: &Settings,
+    user: &str,
+    exists: bool,
+) -> Option<TaskDraft> {
+    let name = interim_user(user);
+    let what = if exists {
+        let user = settings.users.iter().find(|it| it.name == user)?;
+        let secret = retained_secret(&key(service, user));
+        S3Operation::ImportUsers(vec![S3User { name, secret, policy: user.policy.clone() }])
+    } else {
+        remove_user(String::new(), &name).what
+    };
+    Some(TaskDraft {
+        member: service.members.iter().find(|member| parts::is_ready(member))?.member,
+        guard: None,
+        what: TaskKind::Act { act: Act::S3(signed(service.name, what)) },
+        timeout_ms: TIMEOUT_MS,
+    })
 }
 
 /// The name of the secret that holds a user's key.

@@ -50,6 +50,7 @@ pub(crate) use self::front::CONDITION_FILTER;
 use self::settings::{Mode, Settings};
 use crate::kind::connection::{Connection, Entrance, ServiceAddress};
 use crate::kind::front::Front;
+use crate::kind::overlap::Overlap;
 use crate::kind::restriction::Restriction;
 use crate::kind::rotate::Rotation;
 use crate::kind::settings_schema::describe;
@@ -356,6 +357,14 @@ impl Configurable for S3 {
             "{name}: rotating user passwords causes no downtime; rotating the root password restarts all servers \
              together, with about 10 s of downtime"
         ));
+        let names_nothing =
+            |(_, document): &(&String, &Value)| document.to_string().contains(r#""arn:aws:s3:::""#);
+        remarks.extend(settings.policies.iter().filter(names_nothing).map(|(policy, _)| {
+            format!(
+                "{name}: `arn:aws:s3:::` in policy `{policy}` matches nothing, so a `Deny` with it has no effect; \
+                 write `arn:aws:s3:::*` for all buckets"
+            )
+        }));
         remarks.extend(settings.buckets.iter().filter(|bucket| bucket.public).map(|bucket| {
             let is_routed = spec.routes.iter().any(|route| route.port.is_none_or(|port| port == PORT));
             let route = if is_routed { ", and through the service's routes," } else { "" };
@@ -420,6 +429,26 @@ impl SecretRotation for S3 {
 
     fn introduce(&self, service: &ServiceFacts<'_>, secrets: &[String]) -> Vec<(String, TaskDraft)> {
         declare::introduce(service, Settings::of(service.spec), secrets)
+    }
+
+    fn overlap(&self) -> Option<Overlap> {
+        Some(Overlap::InterimLogin)
+    }
+
+    /// A policy that refers to the user's name would give an interim user other rights.
+    fn can_overlap(&self, spec: &ServiceSpec, user: &str, _member: &Rendered) -> bool {
+        let settings = Settings::of(spec);
+        let policy =
+            settings.users.iter().find(|it| it.name == user).and_then(|it| settings.policies.get(&it.policy));
+        policy.is_some_and(|policy| !policy.to_string().contains("aws:user"))
+    }
+
+    fn set_interim(&self, service: &ServiceFacts<'_>, user: &str, exists: bool) -> Option<TaskDraft> {
+        declare::set_interim(service, Settings::of(service.spec), user, exists)
+    }
+
+    fn is_interim_set(&self, outcome: &TaskOutcome) -> bool {
+        declare::failure(outcome).is_none()
     }
 }
 

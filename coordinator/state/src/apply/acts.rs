@@ -124,6 +124,8 @@ fn one(state: &mut State, name: &Name, act: &Act, meta: LogMeta) -> Result<(), R
             names.iter().for_each(|secret| security::forget_previous(state, secret));
             Ok(())
         }
+        Act::RetainSecrets { names } => names.iter().try_for_each(|it| security::retain_secret(state, it)),
+        Act::ForgetRetained { names } => security::forget_retained(state, names),
         Act::HasData { member } => self::member(state, name, *member).map(|row| row.has_data = true),
         Act::Hold { revision } => service(state, name).map(|row| row.held = *revision),
         Act::Upgrade { spec } => super::upgrade::set_spec(state, name, spec, meta),

@@ -1,7 +1,7 @@
 //! Commands about secrets, tokens and certificates.
 
 use muster_model::ids::Name;
-use muster_model::plan::{next_secret, previous_secret};
+use muster_model::plan::{next_secret, previous_secret, retained_secret};
 use muster_model::spec::declared_secret;
 use muster_model::time::Timestamp;
 
@@ -64,6 +64,18 @@ pub fn promote_secret(state: &mut State, service: &Name, name: &str, meta: LogMe
 /// Deletes a secret's previous value.
 pub fn forget_previous(state: &mut State, name: &str) {
     state.secrets.remove(&previous_secret(name));
+}
+
+pub fn retain_secret(state: &mut State, name: &str) -> Result<(), Refusal> {
+    let present = state.secrets.get(name).ok_or_else(|| unknown("secret", name))?.clone();
+    state.secrets.insert(retained_secret(name), present);
+    Ok(())
+}
+
+pub fn forget_retained(state: &mut State, names: &[String]) -> Result<(), Refusal> {
+    names.iter().try_for_each(|name| {
+        state.secrets.remove(&retained_secret(name)).map(drop).ok_or_else(|| unknown("secret", name))
+    })
 }
 
 pub fn create_token(

@@ -106,6 +106,10 @@ pub enum Act {
         /// Full names of the secrets.
         names: Vec<String>,
     },
+    /// Copies the current values of these secrets to their retained values. Only in state format 6.
+    RetainSecrets { names: Vec<String> },
+    /// Deletes the retained values of these secrets. Only in state format 6.
+    ForgetRetained { names: Vec<String> },
     /// The member's container is stopped and started once.
     Restart { member: MemberId },
     /// Frees the member's slot for a successor. The member keeps running until the successor serves.

@@ -27,7 +27,8 @@ pub const HISTORY: &[(u32, &str)] = &[
         FORMAT_6,
         "classes, disk usage and limits, members that are stopped for disk space, restricted databases, superseded volumes and directories, \
          raised memory limits, forwarders, shutdowns, automatic reboots, crowded members, restored disks, \
-         the leases of Redis, members in reserve, replaced hosts, corrections of the time, recovery drills",
+         the leases of Redis, members in reserve, replaced hosts, corrections of the time, recovery drills, \
+         retained passwords",
     ),
 ];
 

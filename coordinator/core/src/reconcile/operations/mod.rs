@@ -9,6 +9,7 @@ pub(super) mod drill;
 pub(super) mod drill_report;
 pub(super) mod host_loss;
 pub(super) mod operate;
+mod overlap;
 pub(super) mod pending_restart;
 mod prepare;
 pub(super) mod procedure;

@@ -2,10 +2,12 @@
 
 use muster_model::ids::{MemberId, Name};
 use muster_model::observed::TaskOutcome;
+use muster_model::plan::retained_secret;
 use muster_model::reason::{Reason, Signal};
 use muster_model::time::{Millis, Timestamp};
 use muster_model::view::operation_name;
 
+use super::overlap;
 use super::reason::procedure as reason;
 use super::reason::step::service_gone;
 use super::step::Turn;
@@ -13,7 +15,6 @@ use crate::facts::{kind_of, service_facts, settings};
 use crate::kind::{Kind, ProcedureStep, ServiceFacts, growth, rotate};
 use crate::model::drill::DrillStep;
 use crate::model::procedure::{OPERATOR_CONFIRMATION, Procedure, ProcedureProgress};
-use crate::plan::links::AllLinks;
 use crate::plan::secret_clients::Clients;
 use crate::reconcile::members::retire::lost_with_data;
 use crate::state::command::{Act, Advance, Command, CommandKind};
@@ -35,7 +36,9 @@ pub fn due(state: &State, now: Timestamp) -> Vec<Command> {
     let roots = state.services.iter().filter(|(_, row)| row.parent.is_none() && row.internal.is_none());
     let free = roots.filter(|(name, row)| row.removing.is_none() && state.holder(name).is_none());
     free.filter_map(|(root, _)| {
-        let (service, procedure) = due_in_group(state, root, now, |_| true)?;
+        let retirement = || overlap::due(state, root).filter(|it| !just_ended(state, root, it, now));
+        let (service, procedure) =
+            due_in_group(state, root, now, |_| true).or_else(|| Some((root, retirement()?)))?;
         let kind = OperationKind::Procedure(procedure);
         let seen = Some(state.fence(service));
         Some(Command::internal(CommandKind::StartOperation { service: service.clone(), kind, seen }))
@@ -129,7 +132,7 @@ pub fn procedure(turn: &Turn<'_>) -> Option<Advance> {
         progress.answers.push((label, outcome));
         trim_answers(&mut progress.answers);
     }
-    let step = next(kind, &facts, procedure, &progress);
+    let step = next(turn.state, kind, &facts, procedure, &progress);
     let preempt = matches!(step, ProcedureStep::Wait(_)).then(|| preempt(turn, procedure));
     preempt.flatten().or_else(|| step_of(turn, step, progress))
 }
@@ -181,13 +184,16 @@ pub fn yield_to_replacement(turn: &Turn<'_>) -> Option<Advance> {
 
 /// The next step, from the shared rotation logic or from the kind.
 fn next(
+    state: &State,
     kind: &dyn Kind,
     facts: &ServiceFacts<'_>,
     procedure: &Procedure,
     progress: &ProcedureProgress,
 ) -> ProcedureStep {
-    let step = if procedure.name == rotate::NAME {
-        kind.secret_rotation().map(|kind| rotate::proceed(kind, facts, procedure, &progress.answers))
+    let step = if [rotate::NAME, overlap::RETIRE].contains(&procedure.name.as_str()) {
+        let answers = &progress.answers;
+        kind.secret_rotation()
+            .map(|kind| overlap::Run { state, kind, service: facts, procedure, answers }.next())
     } else {
         kind.procedures().map(|kind| kind.proceed(facts, procedure, &progress.answers))
     };
@@ -215,8 +221,12 @@ pub fn changed(turn: &Turn<'_>) -> Option<Advance> {
         |next: &Advance| next.step.is_some() || next.outcome.is_some() || !asked.reason.is_same(&next.status);
     // Format 2 may append a phrase to the stored text, which hides the subject of a reason without details.
     let same_subject = |why: &Reason| asked.reason.has_same_subject(why) || asked.reason.is_same(why);
-    match next(kind, &facts, procedure, &progress) {
+    match next(turn.state, kind, &facts, procedure, &progress) {
         ProcedureStep::Wait(why) if late && same_subject(&why) => refresh_pause(turn, asked, why),
+        ProcedureStep::Wait(why) if overlap::awaits_apps(&asked.reason) => {
+            Some(turn.to(turn.operation.step.clone(), Some(WAIT_SPAN), why))
+        }
+        step if overlap::awaits_apps(&asked.reason) => step_of(turn, step, progress),
         _ if !kind.procedures()?.resumes_automatically(&facts, procedure) => None,
         // The rotation has already used up its waiting time.
         ProcedureStep::Wait(_) if procedure.name == rotate::NAME => None,
@@ -302,17 +312,22 @@ pub fn step_of(turn: &Turn<'_>, step: ProcedureStep, progress: ProcedureProgress
             // A member whose host was lost before it stopped may still be running with the old value.
             let members = turn.state.members_of(service).into_values();
             let unsure = members.filter(|(_, row)| !row.started && !row.is_halted());
-            let mut acts = vec![Act::PromoteSecrets { names }];
+            let mut acts = Vec::from_iter(overlap::retention(turn.state, &names));
+            acts.push(Act::PromoteSecrets { names });
             acts.extend(unsure.map(|(member, _)| Act::Restart { member }));
             Some(go(status).with_acts(service, acts))
         }
+        ProcedureStep::Retain(names) => Some(
+            go(reason::secrets_retained(&names.join(", ")))
+                .with_acts(service, vec![Act::RetainSecrets { names }]),
+        ),
         ProcedureStep::ForgetPrevious(names) => {
-            let status = reason::old_secrets_deleted();
-            let (mut next, links) = (go(status), AllLinks::of(turn.state));
-            for secret in &names {
-                next.acts.extend(Clients::of(turn.state, &links, secret).updates());
-            }
+            let next = with_client_updates(turn.state, go(reason::old_secrets_deleted()), &names);
             Some(next.with_acts(service, vec![Act::ForgetPrevious { names }]))
+        }
+        ProcedureStep::ForgetRetained(names) => {
+            let next = with_client_updates(turn.state, go(reason::old_secrets_deleted()), &names);
+            Some(next.with_acts(service, vec![Act::ForgetRetained { names }]))
         }
         ProcedureStep::Wait(why) => wait(why),
         ProcedureStep::Done(text) => Some(finish(turn, Outcome::Done, text)),
@@ -321,6 +336,15 @@ pub fn step_of(turn: &Turn<'_>, step: ProcedureStep, progress: ProcedureProgress
             Some(pause_for_operator(turn, reason, &remedy, confirms, progress))
         }
     }
+}
+
+/// Adds the acts that update the apps which have one of these passwords from before its change.
+fn with_client_updates(state: &State, mut next: Advance, secrets: &[String]) -> Advance {
+    let version = |name: &str| state.secrets.get(name).map(|row| row.version);
+    for secret in secrets.iter().filter(|it| version(&retained_secret(it)) != version(it)) {
+        next.acts.extend(Clients::of(state, secret).updates());
+    }
+    next
 }
 
 /// A label without the data that its kind keeps after ` @`. Labels are stored identifiers and are never shown.

@@ -1,4 +1,4 @@
-//! Imports, clones, rehearsals and query statistics. tests/scenarios/scripts/databases has the steps.
+//! Imports, clones, rehearsals, removals, rotations and query statistics. tests/scenarios/scripts/databases has the steps.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -15,15 +15,24 @@ use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "database-work",
-    what: "a database is imported during a failover, masked clones are refreshed, a migration is rehearsed, and `muster top` finds the slow query",
-    images: &["backup", "backup-postgres-17", "backup-mariadb-11", "mariadb-11", "postgres"],
+    what: "a database is imported during a failover, masked clones are refreshed, a migration is rehearsed, apps stay logged in during rotations, and `muster top` finds the slow query",
+    images: &[
+        "backup",
+        "backup-postgres-17",
+        "backup-mariadb-11",
+        "mariadb-11",
+        "minio",
+        "pgbouncer",
+        "postgres",
+        "redis-8",
+    ],
     effect: Effect::Spends,
     act: run,
     ..Scenario::DEFAULT
 }];
 
 const CASES: &str = "activity.postgres activity.mariadb clones.postgres clones.mariadb rehearsal.migration \
-                     imports.refusals imports.between_services imports.under_writes";
+                     imports.refusals imports.between_services imports.under_writes removal.newest_rows rotation.logins";
 
 /// A platform with the services of tests/scenarios/scripts/databases/services.yaml.
 pub struct Lab<'a> {

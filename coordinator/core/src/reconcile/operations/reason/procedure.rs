@@ -19,5 +19,9 @@ muster_model::reasons! {
     "procedure-recorded" fn recorded(key: &str, value: &str) => "recorded {key} = {value}";
     "procedure-already-recorded" fn already_recorded(key: &str) => "{key} is already recorded";
     "procedure-secrets-changed" fn secrets_changed(secrets: &str) => "changed {secrets}";
+    "procedure-secrets-retained" fn secrets_retained(secrets: &str) => "kept the current value of {secrets} for its apps";
+    "procedure-awaits-app" fn awaiting_app(service: &str) =>
+        "waiting for the update of {service}, so that it keeps a valid login; see `muster status {service}`";
+    "procedure-awaits-primary" fn awaiting_primary() => "waiting for a member that can change users";
     "procedure-old-secrets-deleted" fn old_secrets_deleted() => "deleted the previous secret values";
 }

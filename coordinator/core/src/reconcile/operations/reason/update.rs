@@ -18,7 +18,7 @@ muster_model::reasons! {
     "update-deferred" fn deferred(first: &Name; cause) => "deferred until {first} is updated: {cause}";
     "deploy-crash-loop" fn crash_loop(member: &Slot, detail: &str) => "the new {member} keeps failing: {detail}";
     "update-server-errors" fn server_errors() =>
-        "the gateways get mostly server errors from the new members, and did not from the old ones";
+        "the gateways get mostly server errors from the new members, and did not from the old ones; see `muster logs` of the app";
     "update-warming-up" fn warming_up(span: Millis) =>
         "the new member responds with server errors; waiting up to {span} for it to recover";
     "deploy-member-unstable" fn unstable(member: &Slot, span: Millis) =>

@@ -1,5 +1,6 @@
 """Maintains the declared users and grants. All members wait for such statements, so only necessary ones are run."""
 import hashlib
+import json
 import time
 
 from . import config, databases, sessions
@@ -70,13 +71,19 @@ def has_privilege(db: Connection, user: str, privilege: str) -> bool:
 
 
 def ensure_user(db: Connection, user: str, secret: str) -> None:
+    """During a rotation, the user also keeps the password that its apps still have."""
     password = password_hash((config.SECRETS / secret).read_text().strip())
-    present = rows(db, "SELECT JSON_VALUE(Priv, '$.authentication_string'), JSON_VALUE(Priv, '$.account_locked') "
-                       "FROM mysql.global_priv WHERE User=%s AND Host='%%'", (user,))
+    retained = config.SECRETS / f"{secret}.retained"
+    wanted = {password, password_hash(retained.read_text().strip())} if retained.exists() else {password}
+    present = rows(db, "SELECT Priv FROM mysql.global_priv WHERE User=%s AND Host='%%'", (user,))
     if not present:
         rows(db, f"CREATE USER IF NOT EXISTS {account(user)} IDENTIFIED BY PASSWORD %s", (password,))
-    elif present[0][0] != password or present[0][1] not in (None, "0", "false"):
-        rows(db, f"ALTER USER {account(user)} IDENTIFIED BY PASSWORD %s ACCOUNT UNLOCK", (password,))
+        return
+    stored = json.loads(present[0][0])
+    hashes = {method["authentication_string"] for method in [stored, *stored.get("auth_or", [])] if "authentication_string" in method}
+    if hashes != wanted or stored.get("account_locked"):
+        methods = " OR ".join(["mysql_native_password USING %s"] * len(wanted))
+        rows(db, f"ALTER USER {account(user)} IDENTIFIED VIA {methods} ACCOUNT UNLOCK", (password, *(wanted - {password})))
 
 
 def ensure_monitor(db: Connection, user: str, reads_accounts: bool) -> None:
