@@ -76,7 +76,7 @@ fn apps_have_the_interim_login_while_the_password_changes() {
     });
     let login = format!("://muster_interim_app:{OLD}@");
     assert_eq!((having(&world.state, "web", &login), having(&world.state, "fixed", OLD)), (2, 0));
-    assert!(serves(&world.state, "web"));
+    assert!(world.state.members.of(&name("web")).all(|(_, it)| it.seen().is_some_and(|seen| seen.ready)));
     let bytes = committed(&fixture("state-6-rotation.json"), || encode_state(&world.state));
     assert_eq!(encode_state(&decode_state(&bytes).unwrap()), bytes);
 

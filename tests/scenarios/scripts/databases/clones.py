@@ -58,7 +58,7 @@ def refresh_twice(original, specs, write, read, says=()):
 
 
 def jobs_run_beside_parallel_queries(url):
-    run(lab.client("sh", "-c", 'for _ in $(seq 8); do psql "$0" -c "SET debug_parallel_query = on" -c "SELECT pg_sleep(6)" & done; wait', url))
+    run(lab.client("sh", "-c", 'for _ in $(seq 8); do psql "$0" -c "SET debug_parallel_query = on" -c "SELECT pg_sleep(15)" & done; wait', url))
     assert sql(url, "SELECT bool_or(status = 'succeeded'), bool_or(status = 'failed') FROM cron.job_run_details") == "t|f"
 
 

@@ -17,6 +17,8 @@ START_SECONDS = 4
 def postgres(url, **login):
     import psycopg
     db = psycopg.connect(url, autocommit=True, **login)
+    # Npgsql and poolers reset their connections like this.
+    db.execute("DISCARD ALL")
     assert db.execute("SELECT current_user, current_setting('work_mem')").fetchone() == ("app", "5MB")
     return db
 

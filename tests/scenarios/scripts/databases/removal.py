@@ -8,8 +8,7 @@ ORDERS = {"kind": "postgres", "mode": "single"}
 
 def newest_rows():
     with lab.services(orders=ORDERS):
-        muster("backup run orders")
-        lineage = view("backup show orders")["last"]["lineage"]
+        lineage = view("backup run orders")["backups"][0]["backup"]["lineage"]
         sql(lab.url("orders"), "CREATE TABLE newest AS SELECT generate_series(1, 44)")
     with lab.services(orders=ORDERS):
         muster(f"restore orders --lineage {lineage}")
