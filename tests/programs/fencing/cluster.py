@@ -87,7 +87,7 @@ class Member:
         return self.sql("SELECT pg_is_in_recovery()") == "f"
 
     def hold(self, point: str) -> None:
-        """Stops Patroni before it writes /sync (`sync`), takes the leader key (`lock`) or looks up a replica's timeline (`timeline`)."""
+        """Stops Patroni before it writes /sync (`sync`), starts a cycle (`cycle`), takes the leader key (`lock`) or looks up a replica's timeline (`timeline`)."""
         (self.hooks / f"hold-{point}").touch()
 
     def await_held(self, point: str) -> None:
@@ -125,7 +125,7 @@ class Cluster(Lab):
     def await_standby(self) -> None:
         def is_synchronous() -> bool:
             roles = {member["name"]: (member["role"], member["state"]) for member in self.leader.get("/cluster")["members"]}
-            return roles.get(self.standby.name) == ("sync_standby", "streaming")
+            return roles.get(self.standby.name) in (("sync_standby", "streaming"), ("quorum_standby", "streaming"))
         wait("the synchronous standby", is_synchronous, 240)
 
     def relay(self, port: int) -> Relay:

@@ -37,4 +37,5 @@ if __name__ == "__main__":
     hook(patroni.postgresql.Postgresql, "get_replica_timeline", "timeline")
     if Path("/muster/muster_postgres").exists():
         importlib.import_module("muster_postgres.launcher.main").extend()
+    hook(patroni.ha.Ha, "run_cycle", "cycle")
     main()

@@ -60,14 +60,15 @@ class Extended(Cluster):
         http(f"http://{self.host}:{self.leader.rest_port}/config", {"synchronous_mode_strict": True}, "PATCH")
         docker("exec", "-d", self.leader.container, "pg_receivewal", "-h", "/run/postgresql", "--synchronous", "-D", "/data")
         docker("pause", self.standby.container)
-        wait("no standby", lambda: self.leader.sql("SHOW synchronous_standby_names") not in ("", self.standby.name), 60)
+        wait("no standby", lambda: (names := self.leader.sql("SHOW synchronous_standby_names")) and self.standby.name not in names, 60)
         insert = self.leader.psql(INSERT)
         try:
             is_acknowledged = insert.wait(5) == 0
         except subprocess.TimeoutExpired:
             is_acknowledged = False
-        docker("unpause", self.standby.container)
+        http(f"http://{self.host}:{self.leader.rest_port}/config", {"synchronous_mode_strict": False}, "PATCH")
         insert.communicate(timeout=60)
+        docker("unpause", self.standby.container)
         self.assertEqual((is_acknowledged, insert.returncode), (not self.is_extended, 0))
 
     def test_the_logical_slots_of_a_replica_that_is_promoted_by_force(self) -> None:

@@ -93,10 +93,12 @@ impl Run {
                     delay: rng.between(50, 1_000),
                 };
             }
-            match self.world.rng.below(16) {
+            match self.world.rng.below(20) {
                 0 => self.short_pause()?,
                 12 => self.harmless_stall()?,
                 13..=15 => self.impairment()?,
+                16 | 17 => self.losses_in_turn()?,
+                18 | 19 => self.straggler()?,
                 1 | 2 if self.synchronous => self.lost_response()?,
                 3..=5 if self.synchronous => self.leaking_fence()?,
                 6 | 7 => {
@@ -116,12 +118,44 @@ impl Run {
         Ok(slowest)
     }
 
-    /// The holder of the leader key, and its synchronous standby.
+    /// The holder of the leader key, and its first synchronous standby.
     fn roles(&self) -> (Option<Place>, Option<Place>) {
-        let places = self.world.places(POSTGRES);
-        let place = |member: Option<MemberId>| places.iter().copied().find(|(id, _)| Some(*id) == member);
-        let (primary, standby) = self.world.engines.postgres_roles();
-        (place(primary), place(standby))
+        let primary = self.world.engines.postgres_roles().0;
+        let place = self.world.places(POSTGRES).into_iter().find(|(id, _)| Some(*id) == primary);
+        (place, self.standbys().first().copied())
+    }
+
+    fn standbys(&self) -> Vec<Place> {
+        let standbys = self.world.engines.postgres_roles().1;
+        self.world.places(POSTGRES).into_iter().filter(|(id, _)| standbys.contains(id)).collect()
+    }
+
+    /// With quorum commit: one standby lags, the other is lost, and then the primary.
+    fn losses_in_turn(&mut self) -> Result<(), String> {
+        let &[slow, (_, at)] = &self.standbys()[..] else { return self.outage(true) };
+        let until = self.world.now + self.world.rng.between(3_000, 25_000);
+        self.delay(Some(slow), |delays| delays.lags_until = until);
+        self.wait(TICK, 2_000)?;
+        self.world.hosts[at].power_cut(self.world.now + self.world.rng.between(2_000, 6_000));
+        self.wait(1_000, 4_000)?;
+        self.outage(false)
+    }
+
+    /// With quorum commit: the primary stalls until its key has expired, and still reaches a standby whose watch is late.
+    fn straggler(&mut self) -> Result<(), String> {
+        let ((primary @ Some((_, at)), _), &[first, late]) = (self.roles(), &self.standbys()[..]) else {
+            return self.outage(true);
+        };
+        let (now, rng) = (self.world.now, &mut self.world.rng);
+        let (span, lag, pause) = (rng.between(26_000, 32_000), rng.between(18_000, 26_000), rng.below(3_000));
+        let until = now + span;
+        self.delay(primary, |delays| delays.stall = Some((Point::Renewed, span)));
+        self.delay(Some(first), |delays| delays.stall = Some((Point::Locked, pause)));
+        self.delay(Some(late), |delays| (delays.watch_at, delays.lags_until) = (until, now + lag));
+        (self.world.hosts[at].mesh_at, self.world.hosts[at].mesh_peer) = (until, Some(late.1 + 1));
+        self.run_until(until)?;
+        self.world.hosts[at].mesh_peer = None;
+        Ok(())
     }
 
     fn delay(&mut self, member: Option<Place>, change: impl FnOnce(&mut Delays)) {
@@ -285,11 +319,15 @@ impl Run {
     ///
     /// It keeps its lease until it has caught up. Otherwise Patroni loses rows without any fence.
     fn lost_response(&mut self) -> Result<(), String> {
-        let (primary @ Some((_, at)), old @ Some((_, standby_at))) = self.roles() else { return Ok(()) };
+        let (primary @ Some((_, at)), Some(_)) = self.roles() else { return Ok(()) };
         let deadline = self.world.now + CHANGE;
-        self.world.hosts[standby_at].mesh_at = self.world.now + 3_500;
+        for (_, standby_at) in self.standbys() {
+            self.world.hosts[standby_at].mesh_at = self.world.now + 3_500;
+        }
         self.delay(primary, |delays| delays.loses_response = true);
-        while self.world.now < deadline && [old, None].contains(&self.roles().1) {
+        let mut before = self.standbys();
+        while self.world.now < deadline && self.standbys().iter().all(|it| before.contains(it)) {
+            before = self.standbys();
             self.world.tick()?;
         }
         let (now, span) = (self.world.now, self.preset + self.world.rng.between(6_000, 12_000));

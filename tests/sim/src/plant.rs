@@ -43,6 +43,9 @@ pub enum Plant {
     NoSyncRewrite,
     NoWitness,
     NoCycleCheck,
+    NoVotes,
+    DropsEarly,
+    TrustsOwnView,
 }
 
 impl Plant {
@@ -80,10 +83,13 @@ impl Plant {
     ];
 
     /// Those that only the `--fencing` series can catch.
-    pub const FENCING: [(&'static str, Self); 3] = [
+    pub const FENCING: [(&'static str, Self); 6] = [
         ("no-sync-rewrite", Self::NoSyncRewrite),
         ("no-witness", Self::NoWitness),
         ("no-cycle-check", Self::NoCycleCheck),
+        ("no-votes", Self::NoVotes),
+        ("drops-early", Self::DropsEarly),
+        ("trusts-own-view", Self::TrustsOwnView),
     ];
 
     /// Its description in the table of `--plants`.
@@ -122,6 +128,11 @@ impl Plant {
             Self::NoSyncRewrite => "PostgreSQL: a fence deletes the leader key and does not rewrite `/sync`",
             Self::NoWitness => "PostgreSQL: a fence trusts `/sync` although the primary has not seen it",
             Self::NoCycleCheck => "PostgreSQL: a fence does not wait for the primary to complete a cycle",
+            Self::NoVotes => "PostgreSQL: a standby votes while it still replicates from the old primary",
+            Self::DropsEarly => "PostgreSQL: a lost standby leaves `/sync` before the other has caught up",
+            Self::TrustsOwnView => {
+                "PostgreSQL: a primary ignores that it missed the response to a write of `/sync`"
+            }
         }
     }
 }

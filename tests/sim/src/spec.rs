@@ -242,6 +242,7 @@ impl Platform {
             Plant::CurrentLies | Plant::AcksUnheard => self.nats.is_some(),
             Plant::CanaryLies | Plant::WeakQuorum | Plant::LetsIn => self.s3.is_some(),
             Plant::NoSyncRewrite | Plant::NoWitness | Plant::NoCycleCheck => false,
+            Plant::NoVotes | Plant::DropsEarly | Plant::TrustsOwnView => false,
         }
     }
 

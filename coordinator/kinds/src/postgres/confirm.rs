@@ -1,6 +1,7 @@
 //! What the primary confirms about its replicas. A replica's own report can be stale or wrong.
 
 use muster_model::reason::Reason;
+use muster_state::model::observed::Observed;
 use serde_json::Value;
 
 use super::observe::{LEADER, SYNC_STANDBY};
@@ -22,7 +23,7 @@ pub fn seen(body: &Value) -> Option<(String, String)> {
     let senders = body["replication"].as_array().into_iter().flatten();
     let standby = |sender: &Value| {
         let state = match sender["state"].as_str()? {
-            "streaming" if sender["sync_state"] == "sync" => SYNC,
+            "streaming" if sender["sync_state"] == "sync" || sender["sync_state"] == "quorum" => SYNC,
             "streaming" => ASYNC,
             "catchup" => CATCHUP,
             _ => return None,
@@ -44,6 +45,12 @@ fn is_listed(service: &ServiceFacts<'_>, member: &MemberFacts, states: &[&str]) 
         let mut entries = list.split(' ').filter_map(|entry| entry.split_once('='));
         entries.any(|(listed, state)| listed == name && states.contains(&state))
     })
+}
+
+/// Whether a primary's commits waited for the member of this name.
+pub fn was_synchronous(primary: &Observed, name: &str) -> bool {
+    let mut entries = primary.facts.get(STANDBYS).into_iter().flat_map(|list| list.split(' '));
+    entries.any(|entry| entry.split_once('=') == Some((name, SYNC)))
 }
 
 /// A replica that is ready, and that the primary streams to.

@@ -7,7 +7,9 @@ use muster_model::reason::{MemberFlag, Reason};
 use muster_model::time::Millis;
 use muster_model::view::{Health, HealthWord};
 
-use super::observe::{ASKS_FOR_RESTART, FULL, LEADER, REPLAY_PAUSED, REPLICA, SYNC_STANDBY, is_cloning};
+use super::observe::{
+    ASKS_FOR_RESTART, FULL, LEADER, REPLAY_PAUSED, REPLICA, SYNC_STANDBY, is_cloning, is_sole_standby,
+};
 use super::settings::Settings;
 use super::{confirm, logical_state, lower, pool, reason};
 use crate::kind::parts::slots;
@@ -105,7 +107,9 @@ pub fn asks_for_restart(service: &ServiceFacts<'_>) -> Vec<u32> {
 pub fn detail(service: &ServiceFacts<'_>, settings: &Settings) -> Vec<String> {
     let of = |fits: &dyn Fn(&MemberFacts) -> bool| slots(service.members.iter().filter(|m| fits(m)));
     let mut lines = Vec::new();
-    let standby = of(&|m| confirm::is_sync_standby(service, m) && parts::is_ready(m));
+    let standbys =
+        service.members.iter().filter(|m| confirm::is_sync_standby(service, m) && parts::is_ready(m));
+    let standby = Vec::from_iter(standbys.map(|m| m.slot.to_string())).join(" or ");
     lines.push(match (settings.synchronous, standby.as_str()) {
         (false, _) => "asynchronous replication: a failover can lose the latest writes".to_owned(),
         (true, "") if settings.strict => "no synchronous standby: writes are blocked".to_owned(),
@@ -342,13 +346,14 @@ pub fn candidate<'a>(
     has_slots(best).map(|()| best)
 }
 
-/// The host that has both the primary and all synchronous standbys. This occurs only when one host ID represents
+/// The host that has both the primary and a synchronous standby that a failover needs. This occurs only when one host ID represents
 /// several hosts that fail together.
 fn sole_synchronous_host<'a>(service: &'a ServiceFacts<'_>) -> Option<&'a HostId> {
     let leader = &leader(service)?.host;
     let confirms = |m: &&MemberFacts| parts::is_ready(m) && parts::has_role(m, SYNC_STANDBY);
     let hosts: BTreeSet<&HostId> = service.members.iter().filter(confirms).map(|m| &m.host).collect();
-    (hosts == BTreeSet::from([leader])).then_some(leader)
+    let needs_all = !service.members.iter().any(is_sole_standby);
+    (hosts.contains(leader) && (needs_all || hosts.len() == 1)).then_some(leader)
 }
 
 pub fn survivability(service: &ServiceFacts<'_>, settings: &Settings) -> Survivability {

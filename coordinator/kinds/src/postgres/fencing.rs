@@ -1,4 +1,4 @@
-//! Promotes the synchronous standby of a fenced primary, without waiting for the leader key to expire (ADR 47).
+//! Promotes a synchronous standby of a fenced primary, without waiting for the leader key to expire (ADR 47 and 69).
 
 use std::net::SocketAddr;
 
@@ -9,16 +9,18 @@ use muster_model::reason::{MemberFlag, Reason};
 use muster_state::state::command::TaskDraft;
 use serde_json::{Value, json};
 
-use super::observe::LEADER;
+use super::observe::{LEADER, QUORUM_COMMIT, SYNC_STANDBY};
+use super::package::QUORUM_CORRECTION;
+use super::release::standbys_are_among;
 use super::settings::Settings;
 use super::witness::{self, Witness};
-use super::{Postgres, render};
+use super::{Postgres, confirm, render};
 use crate::etcd;
 use crate::kind::{Fencing, HostLoss, MemberFacts, Promotion, parts};
 
 /// The stored labels of the tasks, in their order.
 const RELEASE: &str = "release";
-const WAKE: &str = "wake";
+const WAKE: [&str; 2] = ["wake", "wake the second standby"];
 const REVOKE: &str = "revoke";
 /// Long enough for etcd to elect a leader with its slowest timers.
 const RELEASE_MS: u64 = 6_000;
@@ -53,7 +55,9 @@ impl Fencing for Postgres {
     ) -> Promotion {
         let Some((_, released)) = answers.first() else {
             return match Succession::of(loss, primaries) {
-                Ok(succession) => task(RELEASE, succession.standby, succession.release(loss), RELEASE_MS),
+                Ok(succession) => {
+                    task(RELEASE, succession.standbys[0].1, succession.release(loss), RELEASE_MS)
+                }
                 Err(reason) => Promotion::Refused(reason),
             };
         };
@@ -71,15 +75,20 @@ impl Fencing for Postgres {
                 let act = Act::EtcdRevoke { endpoints: endpoints(loss, primary), lease };
                 task(REVOKE, primary, TaskKind::Act { act }, CALL_MS)
             }
-            None => match Succession::of(loss, primaries) {
-                Ok(succession) if !is_done(WAKE) => task(WAKE, succession.standby, wake(loss), CALL_MS),
-                _ => Promotion::Wait,
-            },
+            None => {
+                let standbys = Succession::of(loss, primaries).map(|it| it.standbys).unwrap_or_default();
+                let next = WAKE.into_iter().zip(standbys).find(|(label, _)| !is_done(label));
+                next.map_or(Promotion::Wait, |(label, (_, standby))| {
+                    task(label, standby, wake(loss), CALL_MS)
+                })
+            }
         }
     }
 
     fn probe(&self, rendered: &Rendered) -> Option<ProbeSpec> {
-        witness::probe(rendered)
+        // An operator's own image may have a version of Patroni that the launcher does not extend.
+        let needs_none = (QUORUM_CORRECTION.is_in)(rendered) && rendered.image.starts_with("muster/");
+        witness::probe(rendered).filter(|_| !needs_none)
     }
 }
 
@@ -106,12 +115,14 @@ fn endpoints(loss: &HostLoss<'_>, caller: &MemberFacts) -> Vec<SocketAddr> {
     addresses.map(|address| SocketAddr::from((*address, etcd::CLIENT_PORT))).collect()
 }
 
-/// The lost primary, and the standby that has all of its acknowledged commits.
+/// The lost primary, and the standbys that have its acknowledged commits.
 struct Succession<'a> {
     /// Its name in Patroni.
     primary: String,
-    standby: &'a MemberFacts,
-    witness: Witness,
+    /// With their names in Patroni. Not empty.
+    standbys: Vec<(String, &'a MemberFacts)>,
+    /// A primary with quorum commit needs none: it writes `/sync` again whenever it is unsure of its value.
+    witness: Option<Witness>,
 }
 
 impl<'a> Succession<'a> {
@@ -126,20 +137,36 @@ impl<'a> Succession<'a> {
         if seen.has(MemberFlag::FailoverPaused) {
             return Err(paused());
         }
-        let witness = Witness::of(seen).ok_or_else(no_standby)?;
-        let standby = service.members.iter().find(|it| name(it) == witness.standby).ok_or_else(no_standby)?;
-        if standby.host == *loss.host || !standby.seen.as_ref().is_some_and(|seen| seen.running) {
-            return Err(standby_down(&parts::title(service, standby)));
+        let witness = match seen.facts.contains_key(QUORUM_COMMIT) {
+            true => None,
+            false => Some(Witness::of(seen).ok_or_else(no_standby)?),
+        };
+        // Either report can be outdated. The release checks `/sync` itself.
+        let is_standby = |(name, member): &(String, &MemberFacts)| match &witness {
+            Some(witness) => *name == witness.standby,
+            None => confirm::was_synchronous(seen, name) || parts::has_role(member, SYNC_STANDBY),
+        };
+        let runs = |(_, member): &(String, &MemberFacts)| {
+            member.host != *loss.host && member.seen.as_ref().is_some_and(|seen| seen.running)
+        };
+        let (standbys, down): (Vec<_>, Vec<_>) =
+            service.members.iter().map(|it| (name(it), it)).filter(is_standby).partition(runs);
+        if standbys.is_empty() {
+            return Err(down
+                .first()
+                .map_or_else(no_standby, |(_, it)| standby_down(&parts::title(service, it))));
         }
-        Ok(Self { primary: name(primary), standby, witness })
+        Ok(Self { primary: name(primary), standbys, witness })
     }
 
     fn release(&self, loss: &HostLoss<'_>) -> TaskKind {
         let keys = |keys: &[&str]| keys.iter().map(|key| (*key).to_owned()).collect();
+        let checks =
+            self.checks().into_iter().chain(self.witness.iter().flat_map(|it| self.witness_checks(it)));
         TaskKind::EtcdRelease(EtcdRelease {
-            endpoints: endpoints(loss, self.standby),
+            endpoints: endpoints(loss, self.standbys[0].1),
             prefix: format!("/muster/{}/{}/", loss.platform_id, loss.service.name),
-            checks: self.checks().map(|(name, check)| (name.to_owned(), check)).to_vec(),
+            checks: checks.map(|(name, check)| (name.to_owned(), check)).collect(),
             unchanged: keys(&["leader", "sync", "config", "failover"]),
             delete: "leader".to_owned(),
             // Safety: with its old revision, a primary that still reaches etcd could drop the standby and commit alone.
@@ -147,46 +174,70 @@ impl<'a> Succession<'a> {
         })
     }
 
-    #[expect(clippy::cast_precision_loss, reason = "etcd's revisions stay far below 2^53")]
-    fn checks(&self) -> [(&'static str, Predicate); 8] {
-        let (primary, Witness { standby, sync_revision, revision }) = (&self.primary, &self.witness);
-        let is = |pointer: String, value: Value| Predicate::Equals { pointer, value };
-        let not = |check: Predicate| Predicate::Not(Box::new(check));
-        let written_by =
-            |key: &str, value: f64| Predicate::AtMost { pointer: format!("/{REVISIONS}/{key}"), value };
-        let exists = |key: &str| written_by(key, f64::MAX);
+    fn checks(&self) -> [(&'static str, Predicate); 7] {
+        let names = Vec::from_iter(self.standbys.iter().map(|(name, _)| name.clone()));
+        let each = |checks: &dyn Fn(&str) -> Vec<Predicate>| {
+            standbys_are_among(&names, self.witness.is_none(), checks)
+        };
         // `/` is written `~1` in a pointer.
-        let (own_key, standby_key) = (format!("members~1{primary}"), format!("members~1{standby}"));
-        let sync = vec![
-            parts::equals("/sync/leader", primary),
-            parts::equals("/sync/sync_standby", standby),
-            is(format!("/{REVISIONS}/sync"), json!(sync_revision)),
-        ];
-        let can_lead = vec![
-            parts::equals(format!("/{standby_key}/state"), "running"),
-            not(is(format!("/{standby_key}/tags/nofailover"), json!(true))),
-        ];
-        let address = self.standby.addresses.values().map(|address| {
-            parts::equals(
-                format!("/failsafe/{standby}"),
-                &format!("http://{address}:{}/patroni", super::REST_PORT),
-            )
-        });
+        let can_lead = |name: &str| {
+            vec![
+                parts::equals(format!("/members~1{name}/state"), "running"),
+                not(is(format!("/members~1{name}/tags/nofailover"), json!(true))),
+            ]
+        };
+        let is_listed = |name: &str| {
+            let own =
+                self.standbys.iter().filter(|(own, _)| own == name).flat_map(|(_, it)| it.addresses.values());
+            let urls = own.map(|address| format!("http://{address}:{}/patroni", super::REST_PORT));
+            vec![Predicate::Any(urls.map(|url| parts::equals(format!("/failsafe/{name}"), &url)).collect())]
+        };
         [
-            ("the lost member has the leader key", parts::equals("/leader", primary)),
-            ("the synchronous standby is the one that the primary last confirmed", Predicate::All(sync)),
+            ("the lost member has the leader key", parts::equals("/leader", &self.primary)),
             (
-                "the primary has completed a cycle since its synchronous standby changed",
-                Predicate::All(vec![exists(&own_key), not(written_by(&own_key, *revision as f64))]),
+                "the synchronous standby is the one that the primary last confirmed",
+                Predicate::All(vec![parts::equals("/sync/leader", &self.primary), each(&|_| Vec::new())]),
             ),
             ("Patroni is in synchronous mode", is("/config/synchronous_mode".to_owned(), json!(true))),
             ("Patroni is not paused", not(is("/config/pause".to_owned(), json!(true)))),
             (
                 "no switchover is pending",
-                Predicate::Any(vec![not(exists("failover")), is("/failover".to_owned(), json!({}))]),
+                Predicate::Any(vec![
+                    not(written_by("failover", f64::MAX)),
+                    is("/failover".to_owned(), json!({})),
+                ]),
             ),
-            ("the synchronous standby is running and may be promoted", Predicate::All(can_lead)),
-            ("the synchronous standby is in Patroni's failsafe list", Predicate::Any(address.collect())),
+            ("the synchronous standby is running and may be promoted", each(&can_lead)),
+            ("the synchronous standby is in Patroni's failsafe list", each(&is_listed)),
         ]
     }
+
+    #[expect(clippy::cast_precision_loss, reason = "etcd's revisions stay far below 2^53")]
+    fn witness_checks(&self, witness: &Witness) -> [(&'static str, Predicate); 2] {
+        let own_key = format!("members~1{}", self.primary);
+        let is_newer = not(written_by(&own_key, witness.revision as f64));
+        [
+            (
+                "the synchronous standby is the one that the primary last confirmed",
+                is(format!("/{REVISIONS}/sync"), json!(witness.sync_revision)),
+            ),
+            (
+                "the primary has completed a cycle since its synchronous standby changed",
+                Predicate::All(vec![written_by(&own_key, f64::MAX), is_newer]),
+            ),
+        ]
+    }
+}
+
+const fn is(pointer: String, value: Value) -> Predicate {
+    Predicate::Equals { pointer, value }
+}
+
+fn not(check: Predicate) -> Predicate {
+    Predicate::Not(Box::new(check))
+}
+
+/// The key exists, and was last written at this revision or before.
+fn written_by(key: &str, value: f64) -> Predicate {
+    Predicate::AtMost { pointer: format!("/{REVISIONS}/{key}"), value }
 }

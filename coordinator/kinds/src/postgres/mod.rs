@@ -221,6 +221,7 @@ impl Kind for Postgres {
                 package::RECOVERY_CORRECTION,
                 backup::CORRECTION,
                 package::PRIORITY_CORRECTION,
+                package::QUORUM_CORRECTION,
             ]
         }
     }

@@ -16,7 +16,7 @@ use crate::kind::{MemberFacts, parts, progress};
 
 /// The role of the primary, which holds the leader lock.
 pub const LEADER: &str = "leader";
-/// The role of a replica that has every acknowledged write.
+/// The role of a replica that commits wait for. With [`QUORUM_COMMIT`] there can be two, which together have every write.
 pub const SYNC_STANDBY: &str = "sync_standby";
 /// The role of any other replica.
 pub const REPLICA: &str = "replica";
@@ -32,6 +32,10 @@ pub const RAISED: &str = "raised";
 pub const LOWERED: &str = "lowered";
 /// The fact that the server refuses new connections because all are in use.
 pub const FULL: &str = "connections-full";
+/// The fact that the member runs `launcher/quorum.py`.
+pub const QUORUM_COMMIT: &str = "quorum-commit";
+/// The tag by which such a member shows that in Patroni.
+const QUORUM_TAG: &str = "quorum_commit";
 /// The fact that a replica receives WAL and does not replay it.
 pub const REPLAY_PAUSED: &str = "replay-paused";
 /// The fact that a member is cloning the primary.
@@ -72,6 +76,9 @@ pub fn interpret(spec: &ServiceSpec, status: &MemberStatus) -> Observed {
         _ if body["sync_standby"] == true => SYNC_STANDBY,
         _ => REPLICA,
     };
+    if body["tags"][QUORUM_TAG] == true {
+        seen.facts.insert(QUORUM_COMMIT.to_owned(), "yes".to_owned());
+    }
     let mut detail = Vec::new();
     let report = Report::of(status);
     logical_state::record(&mut seen, &report);
@@ -172,6 +179,12 @@ pub fn carry_over(last: &Observed, mut new: Observed) -> Observed {
 /// reports `stopped` between attempts.
 pub fn is_cloning(member: &MemberFacts) -> bool {
     member.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(CLONING))
+}
+
+/// Whether a member is a synchronous standby that needs no other one to have every acknowledged write.
+pub fn is_sole_standby(member: &MemberFacts) -> bool {
+    let shares = member.seen.as_ref().is_some_and(|seen| seen.facts.contains_key(QUORUM_COMMIT));
+    parts::has_role(member, SYNC_STANDBY) && !shares
 }
 
 /// Classifies a pending restart by comparing the old and new parameter values.

@@ -3,7 +3,7 @@
 use muster_model::ids::Name;
 use muster_model::reason::{MemberFlag, Reason};
 
-use super::observe::SYNC_STANDBY;
+use super::observe::{SYNC_STANDBY, is_sole_standby};
 use super::{decide, reason};
 use crate::kind::{MemberFacts, ServiceFacts, parts};
 
@@ -35,7 +35,7 @@ pub fn manual_failover(service: &ServiceFacts<'_>, last_primary: &MemberFacts) -
             && it.seen.as_ref().is_some_and(|seen| seen.running && seen.role.is_some())
     });
     let best = replicas.min_by_key(|it| !parts::has_role(it, SYNC_STANDBY))?;
-    let loss = match parts::has_role(best, SYNC_STANDBY) {
+    let loss = match is_sole_standby(best) {
         true => "no acknowledged commit",
         false => "the commits that this replica has not received",
     };

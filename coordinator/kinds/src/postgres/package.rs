@@ -28,6 +28,7 @@ const MODULES: &[(&str, &str)] = modules![
     "launcher/backlog.py",
     "launcher/first_start.py",
     "launcher/main.py",
+    "launcher/quorum.py",
     "launcher/rewind.py",
     "replication/__init__.py",
     "replication/clone.py",
@@ -95,6 +96,16 @@ pub const PRIORITY_CORRECTION: Correction = Correction {
         Part::File("/muster/muster_postgres/replication/guards.py"),
         Part::Text { path: "/muster/patroni.yml", old: "", new: WAL_COMPRESSION },
     ],
+};
+
+const QUORUM_MODULE: &str = "/muster/muster_postgres/launcher/quorum.py";
+
+pub const QUORUM_CORRECTION: Correction = Correction {
+    code: "postgres-quorum-commit",
+    summary: "a commit waits for either of two standbys, so a lost or slow replica no longer pauses writes",
+    severity: Severity::Normal,
+    is_in: |rendered| rendered.files.iter().any(|file| file.path == QUORUM_MODULE),
+    parts: &[Part::File(QUORUM_MODULE), Part::File("/muster/muster_postgres/launcher/main.py")],
 };
 
 /// A local parameter. Autovacuum writes whole pages to the WAL without waiting for the synchronous standby, and commits

@@ -21,32 +21,28 @@ const SWITCHOVER_TIMEOUT_MS: u64 = 45_000;
 
 /// Deletes the lock of this member, if it has it, once its container is confirmed to have stopped.
 ///
-/// The guard passes if `/sync` names this member as the primary, and a standby that is running. That standby has
+/// The guard passes if `/sync` names this member as the primary, and only standbys that are running. They have
 /// every acknowledged write. With asynchronous replication the key does not exist, and the member is restarted in
 /// place.
 pub fn release(context: &RenderContext<'_>, settings: &Settings) -> ReleaseSpec {
     let (endpoints, prefix) = lock_store(context, settings);
     let me = parts::member_name(context.service, context.me.slot, context.me.member);
     let must_stream = defaults_1::releases_only_to_streaming_standby(settings.defaults);
-    let standby = |name: &str| {
+    let can_lead = |name: &str| {
         // `/` is written `~1` in a pointer.
         let member = format!("/members~1{name}");
-        let mut checks = vec![
-            parts::equals("/sync/sync_standby", name),
-            parts::equals(format!("{member}/state"), "running"),
-        ];
+        let mut checks = vec![parts::equals(format!("{member}/state"), "running")];
         checks.extend(must_stream.then(|| parts::equals(format!("{member}/replication_state"), "streaming")));
-        Predicate::All(checks)
+        checks
     };
     let others = context.peers.iter().filter(|peer| peer.member != context.me.member);
+    let others =
+        Vec::from_iter(others.map(|peer| parts::member_name(context.service, peer.slot, peer.member)));
+    let has_pairs = !defaults_1::lacks_replication_monitor(settings.defaults);
     let accept = Predicate::All(vec![
         parts::equals("/leader", &me),
         parts::equals("/sync/leader", &me),
-        Predicate::Any(
-            others
-                .map(|peer| standby(&parts::member_name(context.service, peer.slot, peer.member)))
-                .collect(),
-        ),
+        standbys_are_among(&others, has_pairs, can_lead),
     ]);
     let ask = Ask::EtcdRange { endpoints: endpoints.clone(), prefix: prefix.clone() };
     ReleaseSpec {
@@ -59,6 +55,24 @@ pub fn release(context: &RenderContext<'_>, settings: &Settings) -> ReleaseSpec 
         timeout_ms: 3_000,
         hopeless_after: HOPELESS_AFTER,
     }
+}
+
+/// Holds if `/sync` names one of these members or, with `has_pairs`, two, and each passes its checks.
+pub fn standbys_are_among(
+    names: &[String],
+    has_pairs: bool,
+    checks: impl Fn(&str) -> Vec<Predicate>,
+) -> Predicate {
+    let names = || names.iter().map(String::as_str);
+    // Patroni sorts the names.
+    let pairs = names().flat_map(|one| {
+        names().filter(move |other| has_pairs && one < *other).map(move |other| vec![one, other])
+    });
+    let are_named = |set: Vec<&str>| {
+        let named = parts::equals("/sync/sync_standby", &set.join(","));
+        Predicate::All(std::iter::once(named).chain(set.into_iter().flat_map(&checks)).collect())
+    };
+    Predicate::Any(names().map(|name| vec![name]).chain(pairs).map(are_named).collect())
 }
 
 /// The etcd endpoints to try in order, and the service's key prefix.

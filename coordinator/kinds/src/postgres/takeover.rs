@@ -9,7 +9,7 @@ use muster_state::model::procedure::Procedure;
 use muster_state::state::command::TaskDraft;
 use serde_json::{Value, json};
 
-use super::observe::SYNC_STANDBY;
+use super::observe::is_sole_standby;
 use super::settings::Settings;
 use super::{REST_PORT, decide, reason, render};
 use crate::kind::lost_members::MemberLoss;
@@ -33,7 +33,7 @@ fn survivors<'a>(service: &'a ServiceFacts<'_>) -> Option<MemberLoss<'a>> {
     // A streaming replica has a primary, even if the coordinators cannot reach it.
     let orphaned = |m: &MemberFacts| {
         let runs = m.seen.as_ref().is_some_and(|seen| seen.running && seen.role.is_some() && !seen.ready);
-        runs && !parts::has_role(m, SYNC_STANDBY)
+        runs && !is_sole_standby(m)
     };
     let all_orphaned = !loss.left.is_empty() && loss.left.iter().all(|m| orphaned(m));
     (service.formed && all_orphaned && decide::leader(service).is_none()).then_some(loss)

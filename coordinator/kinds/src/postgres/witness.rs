@@ -1,7 +1,7 @@
 //! Evidence that a primary knows the current revision of `/sync`.
 //!
 //! A primary that missed etcd's answer to its own write believes that it has no synchronous standby, and can stop waiting for
-//! one without another write. Releasing its leader key would then lose commits.
+//! one without another write. Releasing its leader key would then lose commits. Members with quorum commit need no witness.
 
 use muster_model::observed::MemberStatus;
 use muster_model::plan::{Act, Ask, ProbeSpec, Rendered};

@@ -6,10 +6,8 @@ The subclasses depend on Patroni's internals, so any other release line runs unm
 import contextlib
 import json
 import logging
-import os
 import runpy
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable
@@ -43,7 +41,7 @@ class ConfigHandler(patroni.postgresql.ConfigHandler):
     """In strict mode without a standby, Patroni waits for `*`, which a logical consumer or a backup also matches."""
 
     def set_synchronous_standby_names(self, value: str | None) -> Any:
-        return super().set_synchronous_standby_names(NO_STANDBY if value == "*" else value)
+        return super().set_synchronous_standby_names(NO_STANDBY if value in ("*", "ANY 1 (*)") else value)
 
     def get_server_parameters(self, config: dict[str, Any]) -> Any:
         parameters = super().get_server_parameters(config)
@@ -102,8 +100,6 @@ class Postgresql(patroni.postgresql.Postgresql):
 
 
 class Ha(patroni.ha.Ha):
-    # An operator requested the promotion of this member, although it was not the synchronous standby.
-    is_forced = False
     streaming: frozenset[str] = frozenset()
 
     def __init__(self, daemon: Any) -> None:
@@ -128,40 +124,6 @@ class Ha(patroni.ha.Ha):
         if absent:
             logging.getLogger("muster").warning("not promoting yet: %s may have later commits", ", ".join(absent))
         return not absent
-
-    def has_all_commits(self) -> bool:
-        return not self.sync_mode_is_active() or bool(self.cluster.sync.matches(self.state_handler.name, True))
-
-    def acquire_lock(self) -> Any:
-        self.is_forced = not self.has_all_commits()
-        return super().acquire_lock()
-
-    def process_sync_replication_prepromote(self) -> bool:
-        """Patroni checks `/sync` before it takes the leader key. The old primary can commit alone in between.
-
-        The inherited method writes `/sync` only if it is still the revision that is checked here.
-        """
-        if self.is_forced:
-            # A consumer can be ahead of this member, and would skip commits unnoticed. Without its slot, it fails instead.
-            self.state_handler.query("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_type = 'logical'")
-        if self.is_forced or self.has_all_commits():
-            return bool(super().process_sync_replication_prepromote())
-        logging.getLogger("muster").warning("not promoting: this member is no longer the synchronous standby")
-        self.release_leader_key_voluntarily()
-        return False
-
-    def process_sync_replication(self) -> None:
-        """A primary whose disk is stalled or failing must not drop its standby, which is its only possible successor."""
-        streaming = {row["application_name"] for row in self.state_handler.pg_stat_replication()}
-        if not streaming.issuperset(self.cluster.sync.voters):
-            try:
-                with tempfile.TemporaryFile(buffering=0, dir=self.state_handler.data_dir) as file:
-                    file.write(b"\0")
-                    os.fsync(file.fileno())
-            except OSError as error:
-                logging.getLogger("muster").warning("keeping the synchronous standby: cannot write to the data directory: %s", error)
-                return
-        super().process_sync_replication()
 
     def get_effective_tags(self) -> Any:
         """A replica with copies of all logical slots is preferred as the synchronous standby. The default priority is 1."""
@@ -193,6 +155,14 @@ class RestApiHandler(patroni.api.RestApiHandler):
             daemon.ha.observe_replicas(status.get("replication", []))
         return dict(status)
 
+    def do_GET_vote(self) -> None:
+        from .quorum import vote
+
+        position = None
+        with contextlib.suppress(patroni.exceptions.PatroniException, patroni.psycopg.Error):
+            position = vote(self.server.patroni.ha, self.query, self.path.rpartition("/")[2])
+        self._write_json_response(503 if position is None else 200, {"position": position})
+
     def do_OPTIONS(self) -> None:
         """Most of the proxies' checks ask a replica whether it is the primary, which needs no query."""
         daemon = self.server.patroni
@@ -204,7 +174,7 @@ class RestApiHandler(patroni.api.RestApiHandler):
 
 def extend() -> None:
     # Another release line may lack the classes that these extend.
-    from . import first_start, rewind
+    from . import first_start, quorum, rewind
 
     patroni.postgresql.STOP_POLLING_INTERVAL = POLL_SECONDS
     patroni.postgresql.ConfigHandler, patroni.postgresql.Postgresql = ConfigHandler, Postgresql
@@ -212,7 +182,8 @@ def extend() -> None:
     is_postmaster = patroni.postgresql.PostmasterProcess._is_postmaster_process
     patroni.postgresql.PostmasterProcess._is_postmaster_process = lambda process: is_postmaster(process) and process.name() == "postgres"
     patroni.postgresql.Bootstrap = first_start.Bootstrap
-    patroni.ha.Ha, patroni.ha.Rewind = first_start.resuming(Ha), rewind.Rewind
+    patroni.ha.Ha, patroni.ha.Rewind = first_start.resuming(quorum.with_quorum(Ha)), rewind.Rewind
+    patroni.postgresql.SyncHandler, patroni.postgresql.sync.global_config = quorum.SyncHandler, quorum.Config()
     # The inherited handler refers to its own name, which therefore cannot be replaced.
     patroni.api.RestApiServer.finish_request = lambda server, request, client: backlog.serve(request, lambda: RestApiHandler(request, client, server))
 

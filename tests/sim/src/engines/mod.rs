@@ -436,15 +436,15 @@ impl Engines {
         self.postgres.accept_loss(hosts);
     }
 
-    /// The members of PostgreSQL that have every acknowledged row.
+    /// PostgreSQL's primary and a synchronous standby, without which it cannot fail over.
     #[must_use]
     pub fn protected(&self) -> Vec<MemberId> {
         self.postgres.protected()
     }
 
-    /// The holder of PostgreSQL's leader key, and the standby that `/sync` names.
+    /// The holder of PostgreSQL's leader key, and the standbys that `/sync` names.
     #[must_use]
-    pub const fn postgres_roles(&self) -> (Option<MemberId>, Option<MemberId>) {
+    pub fn postgres_roles(&self) -> (Option<MemberId>, Vec<MemberId>) {
         self.postgres.roles()
     }
 

@@ -40,9 +40,9 @@ const SERVICES: &str = "  db: { kind: postgres }
   edge: { kind: gateway }
   web: { kind: app, build: ., replicas: 2, stop: { timeout: 1s } }
 ";
-const PENDING: &str = "db/etcd-size db/postgres-packages db/postgres-priorities db/postgres-recovery db/postgres-wal-tails \
-                       db/query-statistics drill-writer edge/gateway-ipv6 edge/gateway-rollout-check muster-backup/backup-images \
-                       rows/mariadb-paced-transfers rows/mariadb-synced-install rows/mariadb-two-passwords \
+const PENDING: &str = "db/etcd-size db/postgres-packages db/postgres-priorities db/postgres-quorum-commit db/postgres-recovery \
+                       db/postgres-wal-tails db/query-statistics drill-writer edge/gateway-ipv6 edge/gateway-rollout-check \
+                       muster-backup/backup-images rows/mariadb-paced-transfers rows/mariadb-synced-install rows/mariadb-two-passwords \
                        rows/query-statistics wiki/standby-interval";
 const BUILDS: Duration = Duration::from_secs(1_200);
 

@@ -21,11 +21,10 @@ pub fn run(platform: &Platform) -> Result<Value> {
         specs::IMAGE
     );
     platform.apply(&specs::platform(&platform.settings, &[services]))?;
-    step("a switchover to the asynchronous replica", || {
-        let replica = host_of(platform, "replica")?;
+    step("a switchover to a chosen replica", || {
+        let replica = host_of(platform, "sync_standby")?;
         let slot = super::POSTGRES.member_on(&platform.status()?, &replica)?.slot.to_string();
         platform.cli.run(&["--yes", "service", "switchover", "pg", "--to", &slot])?;
-        wait("one synchronous standby", SOON, || host_of(platform, "replica"))?;
         ensure!(host_of(platform, "leader")?.name() == replica.name());
         Ok(())
     })?;

@@ -86,7 +86,7 @@ fn impaired_host(platform: &Platform) -> Result<Value> {
     let engines = [POSTGRES, GALERA, S3];
     site::create(platform, &engines, "")?;
     let mut samples = Map::new();
-    for role in ["replica", "leader"] {
+    for role in ["sync_standby", "leader"] {
         let (victim, home) = (host_of(platform, "leader")?, host_of(platform, role)?);
         let gaps = step(&format!("an app on the {role}'s host"), || {
             round::run(platform, &engines, Fault::DiskStalled, &victim, &home)

@@ -161,7 +161,7 @@ fn ahead(platform: &Platform) -> Result<String> {
 }
 
 fn paused_replay(platform: &Platform) -> Result<()> {
-    let replica = with_role(platform, "replica")?;
+    let replica = with_role(platform, "sync_standby")?;
     superuser(platform, &replica, "SELECT pg_wal_replay_pause()")?;
     reports(platform, "postgres-replay-paused")?;
     superuser(platform, &replica, "SELECT pg_wal_replay_resume()").map(drop)

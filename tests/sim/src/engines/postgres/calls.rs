@@ -16,8 +16,8 @@ use crate::plant::Plant;
 impl Database {
     /// Releases the leader key of a stopped member. Without `anyway`, its synchronous standby must be streaming.
     pub fn release(&mut self, member: MemberId, anyway: bool) -> bool {
-        let streams =
-            self.keys.standby.is_some_and(|id| self.processes.get(&id).is_some_and(|p| p.streaming));
+        let streams = !self.keys.standbys.is_empty()
+            && self.keys.standbys.iter().all(|id| self.processes.get(&id).is_some_and(|p| p.streaming));
         let may = self.keys.holder == Some(member)
             && (anyway || (streams && self.keys.sync_leader == Some(member)));
         if may {
@@ -35,7 +35,8 @@ impl Database {
     }
 
     fn send_final_wal(&mut self) {
-        self.final_wal = (self.mode == Mode::Asynchronous).then_some(self.acknowledged);
+        let may_lag = self.mode == Mode::Asynchronous || self.keys.standbys.iter().count() > 1;
+        self.final_wal = may_lag.then_some(self.acknowledged);
     }
 
     /// Switches over, if the candidate is eligible and streaming.
@@ -46,15 +47,15 @@ impl Database {
         made_synchronous: bool,
         now: u64,
     ) -> Result<(), String> {
-        let named = made_synchronous || self.mode == Mode::Asynchronous || self.keys.standby == Some(to);
+        let named = made_synchronous || self.mode == Mode::Asynchronous || self.keys.standbys.has(to);
         let good = named && self.processes.get(&to).is_some_and(|p| p.streaming);
         if self.keys.holder != Some(from) || !good || self.etcd_cluster.full {
             return Err("the candidate does not stream".to_owned());
         }
-        self.promote(to, now);
         if self.plant != Some(Plant::SwitchesEarly) {
             self.send_final_wal();
         }
+        self.promote(to, now);
         for process in self.processes.values_mut() {
             (process.acting, process.cycle) = (false, None);
         }
@@ -141,8 +142,11 @@ impl Database {
             body["xlog"] = json!({ "location": 1 });
             body["replication"] = self.senders(hosts, member);
         }
-        if self.keys.standby == Some(member) {
+        if self.keys.standbys.has(member) {
             body["sync_standby"] = json!(true);
+        }
+        if process.has_quorum_commit {
+            body["tags"] = json!({ "quorum_commit": true });
         }
         vec![
             ("patroni", true, body),
@@ -153,7 +157,7 @@ impl Database {
 
     /// The leader's `pg_stat_replication`.
     fn senders(&self, hosts: &[FakeHost], primary: MemberId) -> Value {
-        let awaits = self.processes.get(&primary).and_then(|process| process.awaits);
+        let awaits = self.processes.get(&primary).map(|process| process.awaits).unwrap_or_default();
         let is_current = self.promoted == Some(primary);
         let streams = |id: &MemberId| is_current && self.processes.get(id).is_some_and(|it| it.streaming);
         let replicas = hosts.iter().flat_map(|host| &host.containers).filter(|(id, _)| streams(id));
@@ -163,7 +167,7 @@ impl Database {
                 "usename": "muster_replication",
                 "application_name": format!("{}-{}-{id}", slot.service, slot.index),
                 "state": "streaming",
-                "sync_state": if awaits == Some(*id) { "sync" } else { "async" },
+                "sync_state": if awaits.has(*id) { "sync" } else { "async" },
             })
         };
         replicas.map(sender).collect()
@@ -176,7 +180,7 @@ impl Database {
             && self.has_standby()
             && self.keys.holder != Some(member)
             && self.keys.sync_leader != Some(member)
-            && self.keys.standby != Some(member)
+            && (!self.keys.standbys.has(member) || self.keys.standbys.iter().count() > 1)
     }
 
     /// Whether a primary has a standby, which must be synchronous unless the mode is not. True before initialization.
@@ -184,7 +188,7 @@ impl Database {
     pub fn has_standby(&self) -> bool {
         let copied = match self.mode {
             Mode::Asynchronous => self.processes.values().any(|process| process.streaming),
-            _ => self.keys.standby.is_some(),
+            _ => !self.keys.standbys.is_empty(),
         };
         self.keys.initialised.is_none() || self.keys.holder.is_some() && copied
     }
@@ -206,7 +210,7 @@ impl Database {
         let (from, to) = named(&body, "leader").zip(named(&body, "candidate")).ok_or("no candidate")?;
         let position =
             |id: MemberId| hosts.iter().find_map(|host| host.volumes.get(&id)).map(|it| it.position);
-        let has_caught_up = position(to) >= position(self.keys.standby.unwrap_or(from));
+        let has_caught_up = position(to) >= position(self.keys.standbys.first().unwrap_or(from));
         self.switch(from, to, plan["standbys"].is_u64() && has_caught_up, now).map(|()| String::new())
     }
 
@@ -266,7 +270,7 @@ impl Database {
             return no(why);
         }
         let Copy { keys, timeline, acknowledged } = self.copies.get(&member).copied().unwrap_or_default();
-        let protects = |keys: &Keys| (keys.sync_leader, keys.standby);
+        let protects = |keys: &Keys| (keys.sync_leader, keys.standbys);
         if timeline != self.timeline || protects(&keys) != protects(&self.keys) {
             // It missed a change of roles, so later writes may be lost, as the confirmation prompt warns.
             self.acknowledged = self.acknowledged.min(acknowledged);
@@ -288,9 +292,9 @@ impl Database {
         self.acknowledged = self.acknowledged.min(left.max().unwrap_or_default());
     }
 
-    /// The holder of the lock, and the standby that `/sync` names.
-    pub const fn roles(&self) -> (Option<MemberId>, Option<MemberId>) {
-        (self.keys.holder, self.keys.standby)
+    /// The holder of the lock, and the standbys that `/sync` names.
+    pub fn roles(&self) -> (Option<MemberId>, Vec<MemberId>) {
+        (self.keys.holder, self.keys.standbys.iter().collect())
     }
 
     /// The faults injected into a running Patroni.
@@ -298,9 +302,9 @@ impl Database {
         self.processes.get_mut(&member).map(|process| &mut process.delays)
     }
 
-    /// The holder of the leader key and its synchronous standby.
+    /// The holder of the leader key and a synchronous standby.
     pub fn protected(&self) -> Vec<MemberId> {
-        self.keys.holder.into_iter().chain(self.keys.standby).collect()
+        self.keys.holder.into_iter().chain(self.keys.standbys.first()).collect()
     }
 }
 

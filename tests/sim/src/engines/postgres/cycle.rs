@@ -2,9 +2,11 @@
 
 use muster_model::ids::MemberId;
 
-use super::keys::Keys;
+use super::keys::{Keys, Standbys};
 use super::mode::Mode;
+use super::quorum::position;
 use super::{ACTS_ALONE, Database, Process, STANDBY_PATIENCE, TTL};
+use crate::host::FakeHost;
 use crate::plant::Plant;
 
 /// Where Patroni can stall.
@@ -16,6 +18,8 @@ pub enum Point {
     Picked,
     /// A standby has found that it may be promoted, and has not yet taken the leader key.
     Checked,
+    /// With quorum commit: a standby has taken the leader key, and has no votes yet.
+    Locked,
 }
 
 /// Faults injected into one Patroni process. Times are in milliseconds.
@@ -25,6 +29,8 @@ pub struct Delays {
     pub stall: Option<(Point, u64)>,
     /// Its watch delivers nothing before this time.
     pub watch_at: u64,
+    /// It streams, but receives no WAL before this time.
+    pub lags_until: u64,
     /// The next write that names a standby or releases the leader key takes effect, but the response is lost.
     pub loses_response: bool,
 }
@@ -34,7 +40,7 @@ pub struct Delays {
 pub struct Cycle {
     pub point: Point,
     /// The cache as it was when the cycle started.
-    view: Keys,
+    pub view: Keys,
     pub resumes_at: u64,
 }
 
@@ -67,7 +73,7 @@ impl Database {
         if renewed {
             process.arrive(Point::Renewed, process.cache, now);
         } else if quorum || !is_patient {
-            (process.acting, process.awaits) = (self.plant == Some(Plant::ActsOn), None);
+            (process.acting, process.awaits) = (self.plant == Some(Plant::ActsOn), Standbys::default());
         }
     }
 
@@ -92,20 +98,44 @@ impl Database {
     }
 
     /// The rest of a primary's cycle. `streaming` are its replicas, and `writes` is whether etcd accepts its writes.
-    pub(super) fn finish_cycle(&mut self, member: MemberId, streaming: &[MemberId], writes: bool, now: u64) {
+    pub(super) fn finish_cycle(
+        &mut self,
+        hosts: &[FakeHost],
+        member: MemberId,
+        streaming: &[MemberId],
+        writes: bool,
+        now: u64,
+    ) {
         let Some(process) = self.processes.get_mut(&member) else { return };
-        let is_missing = process.awaits.is_some_and(|standby| !streaming.contains(&standby));
+        let is_missing = process.awaits.iter().any(|standby| !streaming.contains(&standby));
         process.standby_lost = is_missing.then(|| process.standby_lost.unwrap_or(now));
+        let is_patient = process.standby_lost.is_none_or(|at| now - at < STANDBY_PATIENCE);
+        let kept: Standbys =
+            process.awaits.iter().filter(|id| is_patient || streaming.contains(id)).collect();
+        let has_quorum_commit = process.has_quorum_commit;
         if let Some(view) = process.resume(Point::Renewed, now)
             && self.mode != Mode::Asynchronous
         {
-            self.pick(member, view, streaming, writes, now);
+            let view = match has_quorum_commit {
+                true => self.narrow(member, view, kept, streaming, writes),
+                false => self.pick(member, view, kept, streaming, writes),
+            };
+            if let Some((view, process)) = view.zip(self.processes.get_mut(&member)) {
+                process.arrive(Point::Picked, view, now);
+            }
         }
         let Some(process) = self.processes.get_mut(&member) else { return };
-        if let Some(view) = process.resume(Point::Picked, now)
-            && let Some(standby) = process.awaits.filter(|standby| streaming.contains(standby))
-        {
-            self.swap_sync(member, view, Some(standby), writes);
+        let awaits = process.awaits;
+        match process.resume(Point::Picked, now) {
+            Some(view) if has_quorum_commit => _ = self.publish(hosts, member, view, streaming, writes),
+            Some(view)
+                if awaits
+                    .iter()
+                    .any(|id| streaming.contains(&id) && position(hosts, id) >= self.acknowledged) =>
+            {
+                self.swap_sync(member, view, awaits, writes);
+            }
+            _ => {}
         }
         if writes && self.processes.get(&member).is_some_and(|process| process.cycle.is_none()) {
             self.revision += 1;
@@ -113,40 +143,44 @@ impl Database {
         }
     }
 
-    /// Chooses the standby that commits wait for. One that the view names is removed from `/sync` first.
-    fn pick(&mut self, member: MemberId, mut view: Keys, streaming: &[MemberId], writes: bool, now: u64) {
-        let Some(process) = self.processes.get(&member) else { return };
-        let kept =
-            process.awaits.filter(|_| process.standby_lost.is_none_or(|at| now - at < STANDBY_PATIENCE));
-        if view.sync_leader != Some(member) || view.standby.is_some() && view.standby != kept {
-            let Some(written) = self.swap_sync(member, view, None, writes) else { return };
-            view = written;
+    /// Chooses the standby that commits wait for. One that the view names is removed from `/sync` first. Returns the view if
+    /// `/sync` has yet to name the new one.
+    fn pick(
+        &mut self,
+        member: MemberId,
+        mut view: Keys,
+        kept: Standbys,
+        streaming: &[MemberId],
+        writes: bool,
+    ) -> Option<Keys> {
+        if view.sync_leader != Some(member) || !view.standbys.is_empty() && view.standbys != kept {
+            view = self.swap_sync(member, view, Standbys::default(), writes)?;
         }
-        let Some(process) = self.processes.get_mut(&member) else { return };
-        process.awaits = if process.awaits.is_some() { kept } else { streaming.first().copied() };
-        if process.awaits != view.standby {
-            process.arrive(Point::Picked, view, now);
-        }
+        let process = self.processes.get_mut(&member)?;
+        process.awaits =
+            if process.awaits.is_empty() { streaming.iter().copied().take(1).collect() } else { kept };
+        (process.awaits != view.standbys).then_some(view)
     }
 
     /// A compare-and-set of `/sync` that does not cover the leader key. Returns the new view if the caller learns of a success.
-    fn swap_sync(
+    pub(super) fn swap_sync(
         &mut self,
         by: MemberId,
         view: Keys,
-        standby: Option<MemberId>,
+        standbys: Standbys,
         writes: bool,
     ) -> Option<Keys> {
         if !writes || view.sync_revision != self.keys.sync_revision {
             return None;
         }
-        self.put_sync(Some(by), standby);
+        self.put_sync(Some(by), standbys);
         let process = self.processes.get_mut(&by)?;
-        if standby.is_some() && std::mem::take(&mut process.delays.loses_response) {
+        process.is_unsure = !standbys.is_empty() && std::mem::take(&mut process.delays.loses_response);
+        if process.is_unsure {
             return None;
         }
         let sync_revision = self.keys.sync_revision;
-        let with_sync = |keys| Keys { sync_leader: Some(by), standby, sync_revision, ..keys };
+        let with_sync = |keys| Keys { sync_leader: Some(by), standbys, sync_revision, ..keys };
         process.cache = with_sync(process.cache);
         Some(with_sync(view))
     }

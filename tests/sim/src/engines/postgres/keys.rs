@@ -4,6 +4,42 @@ use std::collections::BTreeMap;
 
 use muster_model::ids::MemberId;
 
+/// A set of synchronous standbys. Only quorum commit has two.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Standbys([Option<MemberId>; 2]);
+
+impl Standbys {
+    pub fn iter(self) -> impl Iterator<Item = MemberId> {
+        self.0.into_iter().flatten()
+    }
+
+    pub const fn first(self) -> Option<MemberId> {
+        self.0[0]
+    }
+
+    pub const fn is_empty(self) -> bool {
+        self.0[0].is_none()
+    }
+
+    pub fn has(self, member: MemberId) -> bool {
+        self.0.contains(&Some(member))
+    }
+
+    pub fn includes(self, other: Self) -> bool {
+        other.iter().all(|member| self.has(member))
+    }
+}
+
+/// Takes the first two different members.
+impl FromIterator<MemberId> for Standbys {
+    fn from_iter<T: IntoIterator<Item = MemberId>>(members: T) -> Self {
+        let mut members = members.into_iter();
+        let first = members.next();
+        let second = members.find(|other| Some(*other) != first);
+        Self(if second.is_some() && second < first { [second, first] } else { [first, second] })
+    }
+}
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Keys {
     /// `/initialize`: the member that created the database.
@@ -14,8 +50,8 @@ pub struct Keys {
     pub lease: u64,
     /// The leader that `/sync` names.
     pub sync_leader: Option<MemberId>,
-    /// The synchronous standby that `/sync` names.
-    pub standby: Option<MemberId>,
+    /// The synchronous standbys that `/sync` names.
+    pub standbys: Standbys,
     /// The revision of `/sync`, which holds the last two.
     pub sync_revision: u64,
 }

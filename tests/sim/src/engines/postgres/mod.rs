@@ -4,6 +4,7 @@ mod calls;
 mod cycle;
 mod keys;
 mod mode;
+mod quorum;
 mod release;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +13,7 @@ use muster_model::ids::MemberId;
 
 use self::cycle::Cycle;
 pub use self::cycle::{Delays, Point};
-use self::keys::{Copies, Copy, Keys};
+use self::keys::{Copies, Copy, Keys, Standbys};
 use self::mode::Mode;
 use self::release::Release;
 use super::etcd::{EtcdCluster, is_etcd};
@@ -54,9 +55,16 @@ struct Process {
     cache: Keys,
     lease: Option<u64>,
     cycle: Option<Cycle>,
-    /// `synchronous_standby_names`: the standby that commits wait for.
-    awaits: Option<MemberId>,
-    /// Since when that standby has not streamed.
+    has_quorum_commit: bool,
+    /// `synchronous_standby_names`: commits wait for any one of these.
+    awaits: Standbys,
+    /// The newest acknowledged row when that last changed.
+    changed_at: u64,
+    /// It missed the response to its last write of `/sync`.
+    is_unsure: bool,
+    /// A standby with quorum commit: the last holder of the leader key that it has seen.
+    follows: Option<MemberId>,
+    /// Since when one of the awaited standbys has not streamed.
     standby_lost: Option<u64>,
     delays: Delays,
 }
@@ -195,8 +203,13 @@ impl Database {
         let linked = leader.is_some_and(|(_, on)| links(&hosts[on], &hosts[at], POSTGRES, now));
         let position = leader.and_then(|(id, on)| hosts[on].volumes.get(&id)).map(|volume| volume.position);
         let host = &mut hosts[at];
-        let volume = host.volumes.entry(member).or_default();
         let process = self.processes.entry(member).or_default();
+        process.has_quorum_commit = quorum::has_quorum_commit(host, member);
+        if process.has_quorum_commit && quorum && process.delays.watch_at <= now && host.awake(now) {
+            process.follows = self.keys.holder.or(process.follows);
+        }
+        let volume = host.volumes.entry(member).or_default();
+        let is_candidate = process.has_quorum_commit && self.keys.sync_leader.is_some_and(|it| it != member);
         if !volume.data {
             if host.destroyed.contains(&member) {
                 return Err(format!("member {member} was started although its data was lost"));
@@ -227,18 +240,19 @@ impl Database {
             }
         } else if self.keys.holder == Some(member) {
             process.streaming = false;
-            if quorum {
+            if quorum && !is_candidate {
                 may_lead(member, volume.position, self.acknowledged)?;
                 (process.acting, process.cache, process.cycle) = (true, self.keys, None);
-                (process.awaits, process.standby_lost) = (self.keys.standby, None);
+                (process.awaits, process.standby_lost) = (self.keys.standbys, None);
                 self.promoted = Some(member);
                 self.lock(member, now);
                 self.start_cycle(member, quorum, now);
             }
         } else {
-            process.streaming =
-                linked && process.slot_at <= now && leader.is_some_and(|(id, _)| id != member);
-            if process.streaming {
+            process.cycle.take_if(|cycle| cycle.point == Point::Locked);
+            let follows = |id| id != member && process.follows.is_none_or(|followed| followed == id);
+            process.streaming = linked && process.slot_at <= now && leader.is_some_and(|(id, _)| follows(id));
+            if process.streaming && process.delays.lags_until <= now {
                 process.received = true;
                 self.streamed.insert(member);
                 volume.position = position.unwrap_or_default();
@@ -272,8 +286,17 @@ impl Database {
         for (member, at) in running {
             // It takes a free lock without checking `/sync` again.
             let resumes = self.processes.get_mut(member).and_then(|it| it.resume(Point::Checked, now));
+            let process = self.processes.get(member);
+            let campaigns = process.is_some_and(|it| it.has_quorum_commit && !it.acting)
+                && self.keys.sync_leader.is_some_and(|leader| leader != *member);
             if resumes.is_some() && self.keys.holder.is_none() && quorum[*at] {
-                self.lead(*member, hosts[*at].volumes.get(member).map_or(0, |it| it.position), now)?;
+                match campaigns {
+                    true => self.lock(*member, now),
+                    false => self.lead(*member, quorum::position(hosts, *member), now)?,
+                }
+            }
+            if campaigns && self.keys.holder == Some(*member) && quorum[*at] && hosts[*at].awake(now) {
+                self.campaign(hosts, running, (*member, *at), now)?;
             }
         }
         Ok(())
@@ -294,10 +317,13 @@ impl Database {
         let may = |id: &MemberId, at: &usize| {
             let is_named = self.keys.sync_leader.is_none()
                 || self.keys.sync_leader == Some(*id)
-                || self.keys.standby == Some(*id);
+                || self.keys.standbys.has(*id);
             let is_idle = self.processes.get(id).is_some_and(|it| !it.acting && it.cycle.is_none());
             let sees_primary = leader.is_some_and(|(_, on)| links(&hosts[on], &hosts[*at], POSTGRES, now));
-            is_named && is_idle && !sees_primary
+            is_named
+                && is_idle
+                && !sees_primary
+                && self.has_vote(hosts, running, (*id, *at), (self.keys, now), |_| true)
         };
         let data = |id: &MemberId, at: &usize| {
             let volume = hosts[*at].volumes.get(id).filter(|volume| volume.data);
@@ -327,10 +353,10 @@ impl Database {
         }
     }
 
-    fn put_sync(&mut self, leader: Option<MemberId>, standby: Option<MemberId>) {
+    fn put_sync(&mut self, leader: Option<MemberId>, standbys: Standbys) {
         self.revision += 1;
-        (self.keys.sync_leader, self.keys.standby, self.keys.sync_revision) =
-            (leader, standby, self.revision);
+        (self.keys.sync_leader, self.keys.standbys, self.keys.sync_revision) =
+            (leader, standbys, self.revision);
     }
 
     /// Gives the free lock to a member, and checks that it loses no more than the mode allows.
@@ -350,7 +376,7 @@ impl Database {
     /// The member takes the lock, overwrites `/sync` and starts a timeline. A standby is named when one streams.
     fn promote(&mut self, member: MemberId, now: u64) {
         self.lock(member, now);
-        self.put_sync((self.mode != Mode::Asynchronous).then_some(member), None);
+        self.put_sync((self.mode != Mode::Asynchronous).then_some(member), Standbys::default());
         self.promoted = Some(member);
         self.timeline += 1;
     }
@@ -394,13 +420,18 @@ impl Database {
                 continue;
             }
             let is_current = self.promoted == Some(*member);
-            let streams = |id: &MemberId| is_current && self.processes.get(id).is_some_and(|it| it.streaming);
-            let streaming: Vec<MemberId> = running.iter().map(|(id, _)| *id).filter(streams).collect();
+            let streams = |id: &MemberId| self.processes.get(id).is_some_and(|it| it.streaming);
+            let streaming: Vec<MemberId> = match is_current {
+                true => running.iter().map(|(id, _)| *id).filter(streams).collect(),
+                false => self.stragglers(hosts, running, (*member, *at), now),
+            };
             let is_stalled = hosts[*at].disk_stall.contains(&now);
             // The launcher's test write precedes the removal of a standby.
-            if !is_stalled || self.keys.standby.is_none_or(|standby| streaming.contains(&standby)) {
-                self.finish_cycle(*member, &streaming, quorum[*at], now);
+            if !is_stalled || self.keys.standbys.iter().all(|standby| streaming.contains(&standby)) {
+                self.finish_cycle(hosts, *member, &streaming, quorum[*at], now);
             }
+            let keeps_up = |id: &MemberId| self.processes[id].delays.lags_until <= now;
+            let streaming = Vec::from_iter(streaming.into_iter().filter(keeps_up));
             match (is_current, self.mode) {
                 // Patroni keeps the leader key of a server that cannot write.
                 (true, _) if is_stalled => self.commits = false,
@@ -421,9 +452,10 @@ impl Database {
 
     /// Whether a primary's commits return.
     fn can_commit(&self, member: MemberId, streaming: &[MemberId]) -> bool {
-        let awaits = self.processes.get(&member).and_then(|process| process.awaits);
+        let awaits = self.processes.get(&member).map(|process| process.awaits).unwrap_or_default();
         self.plant == Some(Plant::AcksAlone)
-            || awaits.map_or_else(|| !self.is_strict(), |standby| streaming.contains(&standby))
+            || awaits.is_empty() && !self.is_strict()
+            || awaits.iter().any(|standby| streaming.contains(&standby))
     }
 
     /// A client writes one row in synchronous mode.

@@ -34,8 +34,11 @@ fn names(hosts: &[FakeHost]) -> BTreeMap<MemberId, String> {
 }
 
 fn sync_value(keys: &Keys, names: &BTreeMap<MemberId, String>) -> Value {
-    let name = |id: Option<MemberId>| names.get(&id?);
-    json!({ "leader": name(keys.sync_leader), "sync_standby": name(keys.standby) })
+    let mut standbys =
+        Vec::from_iter(keys.standbys.iter().map(|id| names.get(&id).map_or("gone", String::as_str)));
+    standbys.sort_unstable();
+    let (leader, standbys) = (keys.sync_leader.and_then(|id| names.get(&id)), standbys.join(","));
+    json!({ "leader": leader, "sync_standby": Some(standbys).filter(|it| !it.is_empty()) })
 }
 
 impl Database {
@@ -87,7 +90,7 @@ impl Database {
         let is_blind = self.plant == Some(Plant::NoWitness);
         let view = if process.acting && !is_blind { process.cache } else { self.keys };
         let names = names(hosts);
-        let members = [(view.holder, "leader"), (view.standby, "sync_standby")].into_iter();
+        let members = [(view.holder, "leader"), (view.standbys.first(), "sync_standby")].into_iter();
         let members =
             members.filter_map(|(id, role)| Some(json!({ "name": names.get(&id?)?, "role": role })));
         Some(json!({
@@ -152,7 +155,7 @@ impl Database {
             self.released = self.keys.holder.take().map(|member| (member, now));
         }
         if request.rewrite.iter().any(|key| key == "sync") && self.plant != Some(Plant::NoSyncRewrite) {
-            self.put_sync(self.keys.sync_leader, self.keys.standby);
+            self.put_sync(self.keys.sync_leader, self.keys.standbys);
         }
         match self.delays(release.member).is_some_and(|delays| std::mem::take(&mut delays.loses_response)) {
             true => failed(),
