@@ -3,7 +3,7 @@
 use jiff::civil::{Date, Time};
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::{Disambiguation, TimeZone};
-use jiff::{Span, Zoned};
+use jiff::{Span, ZonedDateTime};
 use muster_model::time::Timestamp;
 
 const FORMS: &str = "write for example '2026-03-01 14:05', '2026-03-01 14:05:30 UTC', '2026-03-01 14:05 Europe/Berlin', \
@@ -14,10 +14,10 @@ const FORMS: &str = "write for example '2026-03-01 14:05', '2026-03-01 14:05:30 
 /// # Errors
 /// The text is no time, or names none or two instants in its zone.
 pub fn parse(text: &str) -> Result<Timestamp, String> {
-    parse_at(text, &Zoned::now())
+    parse_at(text, &ZonedDateTime::now())
 }
 
-fn parse_at(text: &str, now: &Zoned) -> Result<Timestamp, String> {
+fn parse_at(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
     let text = text.trim();
     let lower = text.to_lowercase();
     let instant = if lower == "now" {
@@ -40,7 +40,7 @@ fn parse_at(text: &str, now: &Zoned) -> Result<Timestamp, String> {
 }
 
 /// `[DATE | today | yesterday] TIME [ZONE]`.
-fn civil(text: &str, now: &Zoned) -> Result<jiff::Timestamp, String> {
+fn civil(text: &str, now: &ZonedDateTime) -> Result<jiff::Timestamp, String> {
     let unreadable = || format!("`{text}` is not a time; {FORMS}");
     let mut words: Vec<&str> = text.split_whitespace().collect();
     let has_zone =
@@ -89,7 +89,7 @@ mod tests {
 
     fn utc(text: &str) -> Result<String, String> {
         let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        let now = "2026-03-02T09:00:00Z".parse::<jiff::Timestamp>().unwrap().to_zoned(zone);
+        let now = "2026-03-02T09:00:00Z".parse::<jiff::Timestamp>().unwrap().to_zoned_datetime(zone);
         parse_at(text, &now).map(|at| jiff::Timestamp::from_millisecond(at.0 as i64).unwrap().to_string())
     }
 

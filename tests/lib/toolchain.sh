@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The Rust toolchain of the tests and of releases. Sourced, not run.
 # There is no rust-toolchain.toml, because it makes every cargo command fail where rustup cannot download that toolchain.
-PINNED_RUST=1.95.0
+PINNED_RUST=1.100.1
 
 is_pinned_rust() { [[ $(rustc --version 2>/dev/null) = "rustc $PINNED_RUST "* ]]; }
 

@@ -18,15 +18,23 @@ pub fn trusting(ca: &Path) -> anyhow::Result<ClientConfig> {
         roots.add(certificate?)?;
     }
     ensure!(!roots.is_empty(), "{}: no certificate found", ca.display());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let versions = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    let versions = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     Ok(versions.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// The cryptography of every TLS connection.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but it cross-compiles without a C library"
+)]
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// Accepts any certificate. Only for requests to a gateway's private address: they carry no secret, and a route's certificate
 /// may come from any CA.
 pub fn unverified() -> anyhow::Result<ClientConfig> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = provider();
     let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
     let versions = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     Ok(versions.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())

@@ -25,7 +25,6 @@ impl ConfigError {
     }
 
     /// Prints the problems and gives the exit code.
-    #[must_use]
     pub fn exit(&self) -> ExitCode {
         eprintln!("{self}");
         ExitCode::from(EXIT_USAGE)

@@ -47,7 +47,7 @@ impl Client {
         if roots.add_parsable_certificates(certificates).0 == 0 {
             return Err(io::Error::other(problem));
         }
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(crate::tls::provider()))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_root_certificates(roots)

@@ -87,8 +87,7 @@ impl SealKey {
         let mut nonce = [0_u8; NONCE];
         getrandom::fill(&mut nonce).map_err(|e| SealError::Random(std::io::Error::other(e)))?;
         let payload = Payload { msg: plain, aad: context };
-        let sealed =
-            self.cipher().encrypt(XNonce::from_slice(&nonce), payload).map_err(|_| SealError::Refused)?;
+        let sealed = self.cipher().encrypt(&XNonce::from(nonce), payload).map_err(|_| SealError::Refused)?;
         Ok([&[VERSION][..], &nonce, &sealed].concat())
     }
 
@@ -99,10 +98,10 @@ impl SealKey {
     pub fn open(&self, sealed: &[u8], context: &[u8]) -> Result<Secret<Vec<u8>>, SealError> {
         let (nonce, body) = sealed
             .strip_prefix(&[VERSION])
-            .and_then(|rest| rest.split_at_checked(NONCE))
+            .and_then(|rest| rest.split_first_chunk::<NONCE>())
             .ok_or(SealError::Refused)?;
         let payload = Payload { msg: body, aad: context };
-        let plain = self.cipher().decrypt(XNonce::from_slice(nonce), payload);
+        let plain = self.cipher().decrypt(&XNonce::from(*nonce), payload);
         plain.map(Secret::new).map_err(|_| SealError::Refused)
     }
 

@@ -29,8 +29,8 @@ pub(crate) fn read(yaml: &str) -> Result<Tree, Diagnostic> {
         duplicate_keys: serde_saphyr::DuplicateKeyPolicy::Error,
         merge_keys: serde_saphyr::MergeKeyPolicy::AsOrdinary,
         non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::PassThrough,
-        reject_unsupported_tags: true,
-        underscored_numbers_as_strings: true,
+        tag_policy: serde_saphyr::TagPolicy::RejectUnsupported,
+        allow_numeric_underscores: false,
         budget: serde_saphyr::budget! {
             max_events: NODES_MAX,
             max_nodes: NODES_MAX,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::entry::RaftEntry as _;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 
 use crate::history::{
     AppendAnswer, AppendMessage, FormatError, VoteAnswer, VoteMessage, WireBody, WireEntry, WireLogId,
@@ -106,21 +106,32 @@ pub(crate) fn to_append(wire: AppendMessage) -> Result<AppendEntriesRequest<Type
     })
 }
 
-pub(crate) fn append_answer(answer: &AppendEntriesResponse<Types>) -> AppendAnswer {
-    match answer {
-        AppendEntriesResponse::Success => AppendAnswer::Success,
-        AppendEntriesResponse::PartialSuccess(id) => AppendAnswer::Partial(id.as_ref().map(log_id)),
-        AppendEntriesResponse::Conflict => AppendAnswer::Conflict,
-        AppendEntriesResponse::HigherVote(v) => AppendAnswer::HigherVote(vote(v)),
+/// A follower accepts a whole request or none of it. Protocol 1 has no conflict hints.
+pub(crate) fn append_answer(result: &AppendResult<Types>) -> AppendAnswer {
+    match result {
+        Ok(_) => AppendAnswer::Success,
+        Err(AppendError::Conflict { log_id: _, hint: _ }) => AppendAnswer::Conflict,
+        Err(AppendError::HigherVote(v)) => AppendAnswer::HigherVote(vote(v)),
     }
 }
 
-pub(crate) fn to_append_answer(answer: AppendAnswer) -> AppendEntriesResponse<Types> {
-    match answer {
-        AppendAnswer::Success => AppendEntriesResponse::Success,
-        AppendAnswer::Partial(id) => AppendEntriesResponse::PartialSuccess(id.map(to_log_id)),
-        AppendAnswer::Conflict => AppendEntriesResponse::Conflict,
-        AppendAnswer::HigherVote(v) => AppendEntriesResponse::HigherVote(to_vote(v)),
+/// Converts the answer to `request`, and validates what openraft assumes: it refers to the entries of that request.
+pub(crate) fn to_append_result(
+    answer: &AppendAnswer,
+    request: &AppendMessage,
+) -> Result<AppendResult<Types>, FormatError> {
+    let prev = request.prev.map(to_log_id);
+    let last = request.entries.last().map(|entry| to_log_id(entry.id)).or(prev);
+    match (answer, prev) {
+        (AppendAnswer::Success, _) => Ok(Ok(last)),
+        (AppendAnswer::Partial(id), _) if (prev..=last).contains(&id.map(to_log_id)) => {
+            Ok(Ok(id.map(to_log_id)))
+        }
+        (AppendAnswer::Conflict, Some(log_id)) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+        (AppendAnswer::HigherVote(v), _) => Ok(Err(AppendError::HigherVote(to_vote(*v)))),
+        (AppendAnswer::Partial(_) | AppendAnswer::Conflict, _) => {
+            Err(FormatError::Malformed("the answer does not match the append request".into()))
+        }
     }
 }
 
@@ -129,13 +140,15 @@ pub(crate) fn vote_message(request: &VoteRequest<Types>, pre: bool) -> VoteMessa
         pre,
         vote: vote(&request.vote),
         last: request.last_log_id.as_ref().map(log_id),
-        transfer: request.leadership_transfer,
+        transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-pub(crate) fn to_vote_request(wire: &VoteMessage) -> VoteRequest<Types> {
+/// Protocol 1 does not name the leader that authorized a transfer, so the receiver's own vote, `current`, stands for it.
+/// That is safe because no read relies on a leader's lease.
+pub(crate) fn to_vote_request(wire: &VoteMessage, current: Vote) -> VoteRequest<Types> {
     let mut request = VoteRequest::new(to_vote(wire.vote), wire.last.map(to_log_id));
-    request.leadership_transfer = wire.transfer;
+    request.leadership_transfer_from = wire.transfer.then_some(current);
     request
 }
 

@@ -158,7 +158,7 @@ pub(crate) enum FormatError {
 
 /// Encodes a wire payload with its format byte.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, FormatError> {
-    postcard::to_extend(value, vec![PAYLOAD]).map_err(|error| FormatError::Malformed(error.to_string()))
+    put(value, vec![PAYLOAD])
 }
 
 /// Decodes a wire payload; trailing bytes are an error.
@@ -171,8 +171,9 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError
 }
 
 /// Appends a value without a format byte, as stored in segments and snapshot files.
-pub(crate) fn put<T: Serialize>(value: &T, out: Vec<u8>) -> Result<Vec<u8>, FormatError> {
-    postcard::to_extend(value, out).map_err(|error| FormatError::Malformed(error.to_string()))
+pub(crate) fn put<T: Serialize>(value: &T, mut out: Vec<u8>) -> Result<Vec<u8>, FormatError> {
+    postcard::to_extend(value, &mut out).map_err(|error| FormatError::Malformed(error.to_string()))?;
+    Ok(out)
 }
 
 /// Decodes a value without a format byte, and returns the remaining bytes.

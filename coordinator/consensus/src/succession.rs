@@ -91,7 +91,7 @@ pub(crate) async fn abstain(raft: Raft, mut outdated: watch::Receiver<bool>) {
 }
 
 /// Steps down if this node is still the leader `grace` after a transfer to `to`. After a transfer, an openraft leader
-/// neither proposes nor stands for election until it learns of a new leader. That never happens if the election fails
+/// proposes nothing until it learns of a new leader or stands for election again. It learns of none if the election fails
 /// or the winner cannot connect to it. This function therefore submits a vote request on behalf of `to`, which turns
 /// this node into a follower.
 pub(crate) async fn resign(raft: Raft, to: NodeId, grace: Duration) {
@@ -103,7 +103,8 @@ pub(crate) async fn resign(raft: Raft, to: NodeId, grace: Duration) {
     let last = raft.data_metrics().borrow_watched().last_log.as_ref().map(convert::log_id);
     let vote = WireVote { term: term + 1, node: to, committed: false };
     let request = VoteMessage { pre: false, vote, last, transfer: true };
-    if let Err(error) = raft.vote(convert::to_vote_request(&request)).await {
+    let current = raft.metrics().borrow_watched().vote;
+    if let Err(error) = raft.vote(convert::to_vote_request(&request, current)).await {
         tracing::debug!(%error, "Raft stopped while this node was the leader");
     }
 }

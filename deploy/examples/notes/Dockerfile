@@ -1,5 +1,5 @@
-FROM python:3.13-slim AS base
-RUN pip install --no-cache-dir "django==5.2.*" "gunicorn==23.*" "psycopg[binary]==3.*" "dj-database-url==3.*"
+FROM python:3.15-slim AS base
+RUN pip install --no-cache-dir "django==6.1.*" "gunicorn==27.*" "psycopg[binary]==3.*" "dj-database-url==3.*"
 
 FROM base
 WORKDIR /app

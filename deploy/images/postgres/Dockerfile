@@ -53,8 +53,8 @@ RUN set -eu; \
     python3 -m venv /opt/patroni; \
     pip='/opt/patroni/bin/python -m pip --no-cache-dir --disable-pip-version-check'; \
     $pip install --no-compile --no-deps --require-hashes -r /tmp/requirements-build.txt; \
-    $pip install --no-compile --no-deps --require-hashes --no-build-isolation -r /tmp/requirements.txt; \
-    $pip uninstall -q -y wheel setuptools pip; \
+    $pip install --no-compile --no-deps --require-hashes --no-build-isolation --use-pep517 -r /tmp/requirements.txt; \
+    $pip uninstall -q -y setuptools pip; \
     find /opt/patroni -type d -name tests -prune -exec rm -rf {} +; \
     /opt/patroni/bin/python -m compileall -q --invalidation-mode unchecked-hash /opt/patroni/lib
 # Halve the image: remove the JIT's LLVM, Debian's cluster wrappers with their Perl, and the tools of venv. The removed

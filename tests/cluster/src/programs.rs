@@ -30,9 +30,9 @@ fn find(program: &str) -> PathBuf {
     if let Some(folder) = std::env::var_os("MUSTER_BIN_DIR") {
         return Path::new(&folder).join(program);
     }
-    // <target>/<profile>/deps/<test>
+    // <target>/<profile>/build/<package>/<hash>/out/<test>
     let test = std::env::current_exe().expect("a program knows where it is");
-    let folder = test.ancestors().nth(2).expect("cargo puts tests two folders deep");
+    let folder = test.ancestors().nth(5).expect("cargo puts tests five folders deep");
     let profile = match folder.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => "dev",
         Some(other) => other,

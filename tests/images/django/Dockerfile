@@ -1,4 +1,4 @@
-# image: muster/test-django:5.2
+# image: muster/test-django:6.1
 # Stands in for the `base` stage of deploy/examples/notes.
 ARG DEBIAN_IMAGE=debian:13-slim
 
@@ -15,5 +15,5 @@ RUN set -eu; \
     rm -rf /var/lib/apt/lists/*; \
     [ -n "$PIP_INDEX_URL" ] || unset PIP_INDEX_URL; \
     python3 -m venv /opt/python; \
-    /opt/python/bin/pip install --no-cache-dir "django==5.2.*" "gunicorn==23.*" "psycopg[binary]==3.*" "dj-database-url==3.*"
+    /opt/python/bin/pip install --no-cache-dir "django==6.1.*" "gunicorn==27.*" "psycopg[binary]==3.*" "dj-database-url==3.*"
 ENV PATH=/opt/python/bin:$PATH

@@ -1,7 +1,7 @@
 # image: muster/drivers:1
 # Database drivers for Python, Node.js, Go and Java, each with a program that writes in a loop. See drivers.py.
 ARG DEBIAN_IMAGE=debian:12-slim
-ARG GO_IMAGE=golang:1.26
+ARG GO_IMAGE=golang:1.27
 
 FROM ${GO_IMAGE} AS go
 ARG GOPROXY=

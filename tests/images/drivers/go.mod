@@ -1,5 +1,5 @@
 module drivers
 
-go 1.26
+go 1.27.0
 
 require github.com/lib/pq v1.12.3

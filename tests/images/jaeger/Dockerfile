@@ -2,7 +2,7 @@
 # Jaeger, built from the Go module pinned in go.sum, at the path of the official image. The module lacks the web UI.
 # parent: busybox
 ARG PARENT
-ARG GO_IMAGE=golang:1.26
+ARG GO_IMAGE=golang:1.27
 
 FROM ${GO_IMAGE} AS build
 ARG GOPROXY=

@@ -1,6 +1,6 @@
 # image: miniflux/miniflux:2.3.5
 # The feed reader Miniflux, built from the Go module pinned in go.sum. Like its distroless image, it has no shell.
-ARG GO_IMAGE=golang:1.26
+ARG GO_IMAGE=golang:1.27
 
 FROM ${GO_IMAGE} AS build
 ARG GOPROXY=

@@ -1,6 +1,6 @@
 # image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.6
 # oauth2-proxy, built from the Go module pinned in go.sum, with the path, user and entrypoint of the official image.
-ARG GO_IMAGE=golang:1.26
+ARG GO_IMAGE=golang:1.27
 
 FROM ${GO_IMAGE} AS build
 ARG GOPROXY=

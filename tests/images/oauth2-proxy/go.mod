@@ -1,6 +1,6 @@
 module muster/oauth2-proxy
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/oauth2-proxy/oauth2-proxy/v7
 

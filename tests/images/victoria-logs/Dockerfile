@@ -3,7 +3,7 @@
 # The module is v1.52.2, whose newest documented release is v1.52.0. The official image has no shell.
 # parent: busybox
 ARG PARENT
-ARG GO_IMAGE=golang:1.26
+ARG GO_IMAGE=golang:1.27
 
 FROM ${GO_IMAGE} AS build
 ARG GOPROXY=

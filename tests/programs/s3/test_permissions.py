@@ -20,7 +20,9 @@ OBJECTS = f"arn:aws:s3:::{BUCKET}/*"
 def versioned(s3: Any) -> str:
     """Returns the older of two versions of `key`."""
     s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
-    return [s3.put_object(Bucket=BUCKET, Key="key", Body=body)["VersionId"] for body in (b"old", b"new")][0]
+    older = s3.put_object(Bucket=BUCKET, Key="key", Body=b"old")["VersionId"]
+    s3.put_object(Bucket=BUCKET, Key="key", Body=b"new")
+    return older
 
 
 def permanent_user(s3: Any, *statements: dict[str, Any]) -> Credentials:

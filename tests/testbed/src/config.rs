@@ -53,8 +53,9 @@ impl Config {
     fn from_lookup(program: &Path, get: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let text = |key: &str, default: &str| get(key).unwrap_or_else(|| default.to_owned());
         let here = program.parent().unwrap_or_else(|| Path::new("/"));
-        // Cargo puts test executables one directory below the binaries.
-        let here = if here.ends_with("deps") { here.parent().unwrap_or(here) } else { here };
+        // Cargo puts test executables in `build/<package>/<hash>/out` below the binaries.
+        let build = here.ancestors().nth(3).filter(|build| build.ends_with("build") && here.ends_with("out"));
+        let here = build.and_then(Path::parent).unwrap_or(here);
         let config = Self {
             dir: PathBuf::from(text("MUSTER_TB_DIR", "/var/tmp/muster-testbed")),
             prefix: text("MUSTER_TB_PREFIX", "mtb"),
@@ -245,7 +246,7 @@ mod tests {
 
     fn config(pairs: &[(&str, &str)]) -> Result<Config> {
         let map: BTreeMap<_, _> = pairs.iter().copied().collect();
-        Config::from_lookup(Path::new("/build/debug/deps/scenario-12ab"), |key| {
+        Config::from_lookup(Path::new("/build/debug/build/scenario/12ab/out/scenario-12ab"), |key| {
             map.get(key).map(|v| (*v).to_owned())
         })
     }

@@ -118,7 +118,7 @@ mod tests {
     async fn serve(listener: TcpListener, statuses: &[u16]) -> (String, Vec<String>) {
         let key = rcgen::KeyPair::generate().unwrap();
         let certificate = rcgen::CertificateParams::default().self_signed(&key).unwrap();
-        let tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let tls = ServerConfig::builder_with_provider(crate::secured::provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()

@@ -1,6 +1,6 @@
 //! Implements the container runtime on the Docker Engine API, version 1.41 and later.
 //!
-//! bollard sends no version prefix whatever is negotiated, so fields may be missing: everything is read as optional.
+//! Requests use the negotiated version, which can be older than the client, so every field is read as optional.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::Write;
@@ -15,9 +15,9 @@ use bollard::models::{
     EndpointSettings, EventMessage, EventMessageTypeEnum, MountPoint, NetworkConnectRequest,
 };
 use bollard::query_parameters::{
-    CreateContainerOptions, EventsOptions, InspectContainerOptions, KillContainerOptions,
-    ListContainersOptions, ListImagesOptions, LogsOptions, RemoveContainerOptions, StartContainerOptions,
-    StopContainerOptions,
+    CreateContainerOptions, EventsOptions, InspectContainerOptions, InspectImageOptions,
+    KillContainerOptions, ListContainersOptions, ListImagesOptions, LogsOptions, RemoveContainerOptions,
+    StartContainerOptions, StopContainerOptions,
 };
 use bollard::{API_DEFAULT_VERSION, Docker};
 use bytes::Bytes;
@@ -300,7 +300,10 @@ impl ContainerRuntime for DockerEngine {
         Box::pin(async move {
             let image = self.resolve(image).await?;
             let config =
-                within(READ, self.client().await?.inspect_image(&image)).await?.config.unwrap_or_default();
+                within(READ, self.client().await?.inspect_image(&image, None::<InspectImageOptions>))
+                    .await?
+                    .config
+                    .unwrap_or_default();
             Ok(ImageConfig {
                 user: config.user.unwrap_or_default(),
                 entrypoint: config.entrypoint.unwrap_or_default(),
@@ -320,7 +323,7 @@ impl ContainerRuntime for DockerEngine {
     fn start<'a>(&'a self, id: &'a str) -> Call<'a, ()> {
         Box::pin(async move {
             let client = self.client().await?;
-            within(CHANGE, client.start_container(id, None::<StartContainerOptions>)).await
+            within(CHANGE, client.start_container(id, None::<StartContainerOptions>)).await.map(drop)
         })
     }
 
@@ -331,7 +334,7 @@ impl ContainerRuntime for DockerEngine {
             let options = StopContainerOptions { signal: None, t: seconds };
             let deadline = CHANGE + stop.map_or(STOP_MAX, |stop| Duration::from_millis(stop.timeout_ms));
             let client = self.client().await?.clone().with_timeout(deadline);
-            let stopped = within(deadline, client.stop_container(id, Some(options))).await;
+            let stopped = within(deadline, client.stop_container(id, Some(options))).await.map(drop);
             stopped.or_else(|error| if gone(&error) { Ok(()) } else { Err(error) })
         })
     }
@@ -565,7 +568,9 @@ fn read_container(container: ContainerInspectResponse) -> Option<ContainerStatus
         state: match status {
             ContainerStateStatusEnum::CREATED => ContainerPhase::Created,
             ContainerStateStatusEnum::REMOVING => ContainerPhase::Removing,
-            ContainerStateStatusEnum::EXITED | ContainerStateStatusEnum::DEAD => {
+            ContainerStateStatusEnum::EXITED
+            | ContainerStateStatusEnum::STOPPED
+            | ContainerStateStatusEnum::DEAD => {
                 ContainerPhase::Stopped { code: state.exit_code.unwrap_or(-1) }
             }
             // In all of these states the container still has processes.

@@ -8,7 +8,7 @@ use bollard::auth::DockerCredentials;
 use bollard::errors::Error;
 use bollard::models::{CreateImageInfo, ImageInspect};
 use bollard::query_parameters::{
-    BuildImageOptions, CreateImageOptions, ListContainersOptions, TagImageOptions,
+    BuildImageOptions, CreateImageOptions, InspectImageOptions, ListContainersOptions, TagImageOptions,
 };
 use futures::{Stream, StreamExt as _};
 use muster_model::ids::MemberId;
@@ -33,10 +33,10 @@ const BUILD_STALLED: Duration = Duration::from_secs(3600);
 /// Characters of Docker's message that are passed on.
 const DETAIL_MAX: usize = 200;
 /// The CPU weight of a build's steps. A member has 1024.
-const BUILD_CPU_SHARES: i32 = 64;
+const BUILD_CPU_SHARES: i64 = 64;
 /// A build gets one core for this much memory, and at least two. Go runs one compiler for each core of its quota.
-const BUILD_BYTES_PER_CORE: i32 = 384 << 20;
-const CPU_PERIOD_US: i32 = 100_000;
+const BUILD_BYTES_PER_CORE: i64 = 384 << 20;
+const CPU_PERIOD_US: i64 = 100_000;
 
 /// How to build one image.
 pub struct BuildOrder<'a> {
@@ -58,7 +58,9 @@ impl DockerEngine {
     /// # Errors
     /// There is no such image, or Docker does not respond.
     pub async fn describe_image(&self, image: &str) -> Result<LocalImage, EngineError> {
-        within(READ, self.client().await?.inspect_image(image)).await.map(describe)
+        within(READ, self.client().await?.inspect_image(image, None::<InspectImageOptions>))
+            .await
+            .map(describe)
     }
 
     /// For each member's container: the image name in its plan, and Docker's id of the image.
@@ -157,7 +159,8 @@ impl DockerEngine {
     /// Docker refuses, or the file cannot be written.
     pub async fn export(&self, id: &str, file: &mut tokio::fs::File) -> Result<(), EngineError> {
         let client = self.client().await?.clone().with_timeout(BUILD_STALLED);
-        let mut parts = std::pin::pin!(client.export_image(id));
+        let mut parts =
+            std::pin::pin!(client.export_image(id, None::<bollard::query_parameters::ExportImageOptions>));
         let unwritten = |error: std::io::Error| EngineError::Refused(error.to_string());
         while let Some(part) = next(&mut parts, BUILD_STALLED).await? {
             file.write_all(&part).await.map_err(unwritten)?;
@@ -168,7 +171,7 @@ impl DockerEngine {
     /// Whether an image exists and has neither a tag nor a registry's digest.
     pub async fn is_nameless(&self, id: &str) -> bool {
         let Ok(client) = self.client().await else { return false };
-        let image = within(READ, client.inspect_image(id)).await;
+        let image = within(READ, client.inspect_image(id, None::<InspectImageOptions>)).await;
         image.is_ok_and(|image| image.repo_tags.iter().chain(&image.repo_digests).all(Vec::is_empty))
     }
 
@@ -184,8 +187,7 @@ impl DockerEngine {
     ) -> Result<(), EngineError> {
         let file =
             tokio::fs::File::open(context).await.map_err(|error| EngineError::Refused(error.to_string()))?;
-        // The client's field has 32 bits, so no build gets more than 2 GiB.
-        let memory = Some(i32::try_from(u64::from(order.memory_mib) << 20).unwrap_or(i32::MAX));
+        let memory = Some(i64::from(order.memory_mib) << 20);
         let (adding, _changing) = (self.begin_adding().await?, self.image_list.changing());
         let options = BuildImageOptions {
             dockerfile: "Dockerfile".to_owned(),

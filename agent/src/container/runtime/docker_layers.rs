@@ -1,5 +1,6 @@
 //! The layers of an image in the Docker Engine.
 
+use bollard::query_parameters::InspectImageOptions;
 use std::time::Duration;
 
 use super::EngineError;
@@ -14,7 +15,8 @@ impl DockerEngine {
     /// # Errors
     /// There is no such image, or Docker does not respond.
     pub async fn image_layers(&self, image: &str) -> Result<Vec<String>, EngineError> {
-        let found = within(READ, self.client().await?.inspect_image(image)).await?;
+        let found =
+            within(READ, self.client().await?.inspect_image(image, None::<InspectImageOptions>)).await?;
         Ok(found.root_fs.and_then(|root| root.layers).unwrap_or_default())
     }
 }

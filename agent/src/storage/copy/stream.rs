@@ -47,7 +47,7 @@ pub enum Names {
 
 impl Record {
     pub fn write(&self, output: &mut impl Write) -> io::Result<()> {
-        let bytes = postcard::to_stdvec(self).map_err(io::Error::other)?;
+        let bytes = postcard::to_vec(self).map_err(io::Error::other)?;
         output.write_all(&u32::try_from(bytes.len()).map_err(io::Error::other)?.to_be_bytes())?;
         output.write_all(&bytes)
     }

@@ -151,10 +151,9 @@ pub fn assert_same(source: &Path, copy: &Path) {
 /// Bytes in which no two blocks are equal.
 pub fn pattern(length: usize) -> Vec<u8> {
     let mut bytes = vec![1; length];
-    bytes
-        .chunks_exact_mut(512)
-        .zip(1_u32..)
-        .for_each(|(part, n)| part[..4].copy_from_slice(&n.to_le_bytes()));
+    for (part, n) in bytes.as_chunks_mut::<512>().0.iter_mut().zip(1_u32..) {
+        part[..4].copy_from_slice(&n.to_le_bytes());
+    }
     bytes
 }
 

@@ -37,22 +37,26 @@ pub fn parse(text: &str, source: &Arc<Source>, budget: &mut Budget) -> Result<Ve
             if stack.len() > DEPTH_MAX { Err(too_deep()) } else { Ok(None) }
         };
         let complete = match event {
-            Event::SequenceStart(_, anchor, tag) => start(Value::List(Vec::new()), anchor, tag.as_deref())?,
-            Event::MappingStart(_, anchor, tag) => start(Value::Map(Vec::new()), anchor, tag.as_deref())?,
-            Event::SequenceEnd | Event::MappingEnd => stack.pop().map(close).transpose()?,
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::SequenceStart { anchor_id, tag, .. } => {
+                start(Value::List(Vec::new()), anchor_id, tag.as_deref())?
+            }
+            Event::MappingStart { anchor_id, tag, .. } => {
+                start(Value::Map(Vec::new()), anchor_id, tag.as_deref())?
+            }
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => stack.pop().map(close).transpose()?,
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 if text.contains('\0') {
                     return Err(origin.error("the value contains a NUL character", "remove it"));
                 }
                 budget.spend((1, text.len()), &origin)?;
-                let is_null =
-                    style == ScalarStyle::Plain && ["", "~", "null", "Null", "NULL"].contains(&&*text);
+                let is_plain = matches!(style, ScalarStyle::Plain { .. });
+                let is_null = is_plain && ["", "~", "null", "Null", "NULL"].contains(&&*text);
                 let value = if is_null { Value::Null } else { Value::Scalar(text.into_owned()) };
                 let mut node = tagged(value, &origin, tag.as_deref());
-                node.is_plain = style == ScalarStyle::Plain && tag.is_none();
+                node.is_plain = is_plain && tag.is_none();
                 Some((node, anchor))
             }
-            Event::Alias(anchor) => {
+            Event::Alias { anchor_id: anchor, .. } => {
                 let node = anchors.get(&anchor).ok_or_else(|| {
                     origin.error("the alias refers to a value that contains it", "remove it")
                 })?;

@@ -29,7 +29,12 @@ pub use trust::{PinnedKeys, Trust, TrustError};
 
 const ALPN: &[u8] = b"h2";
 
-fn provider() -> CryptoProvider {
+/// The cryptography of every TLS connection.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but it cross-compiles without a C library"
+)]
+pub fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 

@@ -11,8 +11,7 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde::Serialize;
@@ -74,7 +73,7 @@ pub(crate) struct Client {
 }
 
 type Failed = RPCError<Types>;
-type Responses<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, Failed>>;
+type Responses<'s> = BoxStream<'s, Result<AppendResult<Types>, Failed>>;
 
 impl Client {
     /// One unary call with our own encoding on both sides.
@@ -122,14 +121,14 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, Failed> {
+    ) -> Result<AppendResult<Types>, Failed> {
         let message = convert::append(&request);
         let response: AppendAnswer = self
             .exchange(self.append, self.limit, &message, |mut link, message| async move {
                 link.client.append(message).await
             })
             .await?;
-        Ok(convert::to_append_answer(response))
+        convert::to_append_result(&response, &message).map_err(|error| network(&error))
     }
 
     fn stream_append<'s, S>(

@@ -12,6 +12,7 @@ use muster_proto::raft::{
     ReadIndexRequest, SnapshotChunk, propose_reply, read_index_reply,
 };
 use muster_runtime::simulated;
+use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -190,7 +191,8 @@ impl RaftRpc for RaftService {
     async fn vote(&self, request: Request<Message>) -> RpcResult<Message> {
         let core = self.core()?;
         let message: VoteMessage = self.open(request.get_ref())?;
-        let (vote, limit) = (convert::to_vote_request(&message), core.timings.append());
+        let current = core.raft.metrics().borrow_watched().vote;
+        let (vote, limit) = (convert::to_vote_request(&message, current), core.timings.append());
         let response = if message.pre {
             within(limit, core.raft.pre_vote(vote)).await?
         } else {

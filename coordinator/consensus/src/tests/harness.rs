@@ -88,7 +88,7 @@ impl StateMachine for Recorder {
 
     fn snapshot(&self) -> Encode {
         let copy = self.seen.lock().unwrap().clone();
-        Box::new(move || postcard::to_allocvec(&copy).unwrap())
+        Box::new(move || postcard::to_vec(&copy).unwrap())
     }
 
     fn restore(&mut self, bytes: &[u8]) -> Result<(), String> {

@@ -93,11 +93,26 @@ fn messages_round_trip_through_the_wire_format_and_openraft() {
         let there = convert::to_append(append.clone()).unwrap();
         assert_eq!(convert::append(&there), append);
         let vote_request = VoteMessage { pre: true, vote, last, transfer: last.is_some() };
-        assert_eq!(convert::vote_message(&convert::to_vote_request(&vote_request), true), vote_request);
+        assert_eq!(
+            convert::vote_message(&convert::to_vote_request(&vote_request, convert::to_vote(vote)), true),
+            vote_request
+        );
         let answer = VoteAnswer { vote, granted: vote.committed, last };
         same(&answer);
         assert_eq!(convert::vote_answer(&convert::to_vote_answer(&answer)), answer);
     });
+}
+
+/// Converts the answer to a heartbeat. It may acknowledge nothing but the entry that the heartbeat names.
+fn read_append_answer(answer: &AppendAnswer) {
+    let prev = history::WireLogId { term: 1, node: 1, index: 7 };
+    let vote = history::WireVote { term: 1, node: 1, committed: true };
+    let heartbeat = AppendMessage { vote, prev: Some(prev), commit: None, entries: Vec::new() };
+    match convert::to_append_result(answer, &heartbeat) {
+        Ok(Ok(acknowledged)) => assert_eq!(acknowledged, Some(convert::to_log_id(prev))),
+        Ok(refused) => assert_eq!(convert::append_answer(&refused), *answer),
+        Err(_) => assert!(matches!(answer, AppendAnswer::Partial(id) if *id != Some(prev))),
+    }
 }
 
 /// Decodes bytes as a node decodes a peer's message.
@@ -113,13 +128,14 @@ fn read_message(bytes: &[u8]) {
         assert!(append.entries.iter().enumerate().all(follows), "{append:?}");
     }
     if let Ok(answers) = history::decode::<Vec<AppendAnswer>>(bytes) {
-        for answer in answers {
-            assert_eq!(convert::append_answer(&convert::to_append_answer(answer.clone())), answer);
-        }
+        answers.iter().for_each(read_append_answer);
     }
     if let Ok(vote_request) = history::decode::<VoteMessage>(bytes) {
         assert_eq!(
-            convert::vote_message(&convert::to_vote_request(&vote_request), vote_request.pre),
+            convert::vote_message(
+                &convert::to_vote_request(&vote_request, convert::to_vote(vote_request.vote)),
+                vote_request.pre
+            ),
             vote_request
         );
     }

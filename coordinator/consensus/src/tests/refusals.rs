@@ -118,7 +118,7 @@ async fn forged_snapshots_are_refused_and_leave_no_file() {
         assert_eq!(status.code(), Code::InvalidArgument, "{status}");
         assert!(status.message().contains(why), "{status}");
     };
-    let empty = postcard::to_allocvec(&Vec::<(u64, Vec<u8>)>::new()).unwrap();
+    let empty = postcard::to_vec(&Vec::<(u64, Vec<u8>)>::new()).unwrap();
     let foreign = SnapshotHead { platform: "other".into(), ..head(50, 50) };
     let no_membership = SnapshotHead { membership_at: None, ..head(50, 50) };
     for (head, why) in [

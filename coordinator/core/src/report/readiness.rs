@@ -146,7 +146,7 @@ impl Doctor<'_> {
             let verified = verified.map(|result| result.taken.unwrap_or(result.at));
             if !spec.is_backed_up() {
                 let fix = match method(spec) {
-                    None => why_no_method(name, spec).to_string(),
+                    None => why_no_method(name, spec),
                     Some(_) if self.spec.backup.is_none() => {
                         "add `backup:` to the spec; see docs/guides/backups.md".to_owned()
                     }

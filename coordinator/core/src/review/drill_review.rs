@@ -66,6 +66,6 @@ pub fn review(
 fn next_run(entry: &ScheduledDrill, now: Timestamp) -> Option<String> {
     let at = i64::try_from(schedule(entry).next(now).ok()?.0).ok()?;
     let zone = entry.timezone.as_deref().map_or(Ok(TimeZone::UTC), TimeZone::get).ok()?;
-    let zoned = jiff::Timestamp::from_millisecond(at).ok()?.to_zoned(zone);
+    let zoned = jiff::Timestamp::from_millisecond(at).ok()?.to_zoned_datetime(zone);
     Some(zoned.strftime("%a %Y-%m-%d %H:%M %Z").to_string())
 }

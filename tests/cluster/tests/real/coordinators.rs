@@ -161,8 +161,8 @@ async fn without_a_majority_the_list_is_still_there() {
     bounded(Box::pin(async {
         let mut cluster = Cluster::three().await;
         group(&cluster).await;
-        for at in 1..3 {
-            cluster.nodes[at].kill().await;
+        for node in &mut cluster.nodes[1..3] {
+            node.kill().await;
         }
         let left = until("the loss is noticed", async || {
             let seen = group(&cluster).await;

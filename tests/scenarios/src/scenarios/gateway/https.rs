@@ -53,7 +53,7 @@ impl Client {
     pub fn tls(&self) -> Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::pem_file_iter(&self.roots)?.flatten());
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder = ClientConfig::builder_with_provider(Arc::new(muster_runtime::tls::provider()));
         Ok(Arc::new(
             builder
                 .with_safe_default_protocol_versions()?
