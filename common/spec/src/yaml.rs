@@ -179,6 +179,14 @@ impl<'de> Visitor<'de> for RawVisitor {
         Ok(Raw::Scalar(Value::from(value)))
     }
 
+    fn visit_i128<E: serde::de::Error>(self, value: i128) -> Result<Raw, E> {
+        self.visit_f64(value as f64)
+    }
+
+    fn visit_u128<E: serde::de::Error>(self, value: u128) -> Result<Raw, E> {
+        self.visit_f64(value as f64)
+    }
+
     fn visit_f64<E>(self, value: f64) -> Result<Raw, E> {
         Ok(Number::from_f64(value).map_or(Raw::NotFinite, |number| Raw::Scalar(Value::Number(number))))
     }

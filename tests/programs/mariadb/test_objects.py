@@ -1,4 +1,6 @@
 """Accounts, databases and scheduled events."""
+import json
+
 import fakes
 from muster_mariadb import commands, maintenance
 
@@ -22,7 +24,7 @@ class Objects(fakes.MemberTest):
         ])
 
     def test_only_what_differs_is_changed(self):
-        results = {"authentication_string": [(HASH, None)], "FROM muster.grants": [("app", "kept", "SELECT"), ("app", "t%", "SELECT")], "mysql.db": [(1,)]}
+        results = {"SELECT Priv": [(json.dumps({"authentication_string": HASH}),)], "FROM muster.grants": [("app", "kept", "SELECT"), ("app", "t%", "SELECT")], "mysql.db": [(1,)]}
         self.assertEqual(self.converge(results, users=["app"], grants=[{"user": "app", "on": "kept", "privileges": "SELECT"}]),
                          ["REVOKE ALL PRIVILEGES ON `t%`.* FROM `app`@'%'"])
 

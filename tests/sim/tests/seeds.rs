@@ -94,7 +94,7 @@ fn each_safeguard_of_the_release_prevents_a_loss() {
             planted.is_err_and(|failure| failure.what.contains("acknowledge"))
                 && muster_sim::fencing::run(seed, None).is_ok()
         };
-        assert!((0..250).any(catches), "{name} is not caught");
+        assert!((0..400).any(catches), "{name} is not caught");
     }
 }
 

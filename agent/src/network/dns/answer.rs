@@ -23,7 +23,7 @@ pub fn answer(zone: &Zone<'_>, question: &[u8], longest: usize) -> Option<Vec<u8
     }
     *reply.rcode_mut() = match understood(question) {
         Some(question) => fill(&mut reply, zone, question),
-        // The next server may know that type.
+        // The next server may understand it.
         None => RCODE::Refused,
     };
     let whole = reply.build_bytes_vec_compressed().ok()?;
@@ -103,7 +103,7 @@ pub(super) mod tests {
     /// "No such name" for AAAA would make clients forget the A records.
     #[test]
     fn other_record_types_get_an_empty_response() {
-        for kind in [TYPE::AAAA, TYPE::MX, TYPE::SRV] {
+        for kind in [TYPE::AAAA, TYPE::MX, TYPE::SRV, TYPE::Unknown(65_280)] {
             assert_eq!(ask(&ZONE, "db", kind), (RCODE::NoError, vec![]));
         }
     }
@@ -131,8 +131,7 @@ pub(super) mod tests {
         let asked = question("db", TYPE::A);
         assert_eq!(answer(&ZONE, &answer(&ZONE, &asked, 512).unwrap(), 512), None);
         let points_at_itself = [&asked[..12], &[0xc0, 12, 0, 1, 0, 1]].concat();
-        for bytes in [points_at_itself, question("db", TYPE::Unknown(65_280))] {
-            assert_eq!(header_buffer::rcode(&answer(&ZONE, &bytes, 512).unwrap()).unwrap(), RCODE::Refused);
-        }
+        let reply = answer(&ZONE, &points_at_itself, 512).unwrap();
+        assert_eq!(header_buffer::rcode(&reply).unwrap(), RCODE::Refused);
     }
 }

@@ -152,7 +152,8 @@ pub fn failed_recently(state: &State, name: &Name, wanted: &OperationKind, now: 
     recent_failure(state, name, wanted, now).is_some()
 }
 
-fn recent_failure<'a>(
+/// The last such operation that failed or was cancelled, during its pause.
+pub fn recent_failure<'a>(
     state: &'a State,
     name: &Name,
     wanted: &OperationKind,

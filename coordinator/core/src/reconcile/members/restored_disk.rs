@@ -5,7 +5,7 @@ use muster_model::time::{Millis, Timestamp};
 
 use crate::facts::restored_disk::{Source, holding, source};
 use crate::reconcile::fenced;
-use crate::reconcile::hosts::drain::{failed_recently, follows};
+use crate::reconcile::hosts::drain::{follows, recent_failure};
 use crate::reconcile::operations::replace;
 use crate::state::command::{Act, Command, CommandKind};
 use crate::state::{Member, OperationKind, State};
@@ -47,13 +47,16 @@ fn replacement(state: &State, id: MemberId, row: &Member, now: Timestamp) -> Opt
     let (service, slot) = (&row.slot.service, row.slot.index);
     let confirm_lost = source(state, id, row, now)? == Source::Standby;
     let kind = OperationKind::Replace { slot, confirm_lost };
+    let noticed = holding(state, id, row)?.noticed;
+    // A replacement that failed before the restore is no reason to wait.
+    let failure = recent_failure(state, service, &kind, now).and_then(|operation| operation.outcome);
     let is_due = row.has_lost_data()
         && state.hosts.get(&row.host)?.works()
-        && now.since(holding(state, id, row)?.noticed) >= UNDISPUTED
+        && now.since(noticed) >= UNDISPUTED
         && state.members_of(service).get(&slot).is_some_and(|(active, _)| *active == id)
         && state.holder(service).is_none_or(|(_, it)| !matches!(it.kind, OperationKind::Replace { .. }))
         && !follows(state, id)
-        && !failed_recently(state, service, &kind, now)
+        && failure.is_none_or(|(at, _)| at < noticed)
         && replace::refusal(state, service, slot, confirm_lost, now).is_none();
     let seen = Some(state.fence(service));
     is_due.then(|| Command::internal(CommandKind::StartOperation { service: service.clone(), kind, seen }))
