@@ -110,8 +110,14 @@ fn pool(platform: &Platform) -> Result<String> {
     let plain = "psql -X \"$(cat /muster/db/pool-url)&sslmode=disable\" -c 'SELECT 1'";
     ensure!(shell(platform, "subscriber/1", plain, "").is_err(), "the pool accepts a client without TLS");
     let password = || shell(platform, "subscriber/1", "cat /muster/db/password", "");
-    let old = password()?;
+    let started = || subscriber(platform, "SELECT pg_postmaster_start_time()");
+    let (old, before) = (password()?, started()?);
     platform.cli.run(&["--yes", "secret", "rotate", "db/app"])?;
+    // The subscriber has one replica and a volume, so it is re-created after the change.
+    wait("the subscriber's update", SOON, || {
+        ensure!(started()? != before, "it has not been re-created");
+        Ok(())
+    })?;
     ensure!(password()? != old, "the password is unchanged");
     let update = "psql -XAtq -h /tmp -c \"ALTER SUBSCRIPTION reports CONNECTION '$(cat /muster/db/url)'\"";
     shell(platform, "subscriber/1", update, "")?;
