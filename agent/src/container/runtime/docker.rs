@@ -1,6 +1,6 @@
 //! Implements the container runtime on the Docker Engine API, version 1.41 and later.
 //!
-//! Requests use the negotiated version, which can be older than the client, so every field is read as optional.
+//! Requests name no version, so fields may be missing: everything is read as optional.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::Write;
@@ -34,6 +34,7 @@ use super::docker_journal::Journal;
 use super::docker_logs::{self, LogEntry, LogRange};
 use super::docker_networks::DockerNetworks;
 use super::docker_program::{exec_interactive, kill};
+use super::docker_version::unversioned;
 use super::images::{EngineImage, ImageStore};
 use super::networks::{EngineNetwork, NetworkEngine, engine_network};
 use super::oom_kills::OomKills;
@@ -128,7 +129,7 @@ impl DockerEngine {
                     API_MIN.0, API_MIN.1
                 )));
             }
-            Ok(client)
+            Ok(client.with_request_modifier(unversioned))
         };
         self.client.get_or_try_init(|| connect).await
     }

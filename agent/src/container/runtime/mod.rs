@@ -19,6 +19,7 @@ mod docker_program;
 mod docker_resolvers;
 mod docker_trial;
 mod docker_usage;
+mod docker_version;
 #[cfg(any(test, feature = "fake-engine"))]
 pub mod fake;
 pub mod images;
