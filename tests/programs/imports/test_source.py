@@ -5,9 +5,17 @@ from servers import Import
 ORDERS = "CREATE TABLE orders (id serial PRIMARY KEY, tenant text); INSERT INTO orders (tenant) VALUES ('a'), ('b');"
 NEXT = "INSERT INTO orders (tenant) VALUES ('a')"
 COUNT = "SELECT count(*) FROM orders"
+AUDITED = """CREATE TABLE audit (id serial PRIMARY KEY, origin text);
+    CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.audit (origin) VALUES (TG_NAME); RETURN NULL; END';
+    CREATE TRIGGER always AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION note(); ALTER TABLE orders ENABLE ALWAYS TRIGGER always;"""
+MODES = """SELECT tgrelid::regclass::text, tgname, tgenabled FROM pg_trigger WHERE tgname !~ '^muster_import_'
+    UNION SELECT ev_class::regclass::text, rulename, ev_enabled FROM pg_rewrite WHERE rulename !~ '^(_RETURN|pg_)' ORDER BY 1, 2"""
 
 
 class Source(Import):
+    def record_format(self):
+        return self.target.sql("SELECT state ->> 'format' FROM muster.imports", "postgres", "postgres")
+
     def test_a_pooler_is_refused_and_its_clients_keep_working(self):
         self.source.sql(ORDERS)
         pooler = self.pooler()
@@ -26,6 +34,52 @@ class Source(Import):
         self.source.sql(NEXT)
         self.finish()
         self.assertEqual([server.sql(COUNT, user) for server in (self.source, self.target) for user in ("app", "postgres")], ["2", "3"] * 2)
+
+    def test_triggers_and_rules_do_not_fire_on_replicated_rows_and_keep_their_modes(self):
+        self.source.sql(f"""{ORDERS} {AUDITED}
+            CREATE TRIGGER "Replica %s {{}}" AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION note();
+            CREATE TRIGGER plain AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION note();
+            CREATE TRIGGER off AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION note();
+            CREATE RULE always AS ON UPDATE TO orders DO ALSO INSERT INTO audit (origin) VALUES ('rule');
+            CREATE RULE replica AS ON DELETE TO orders DO INSTEAD NOTHING;
+            ALTER TABLE orders ENABLE REPLICA TRIGGER "Replica %s {{}}", DISABLE TRIGGER off, ENABLE ALWAYS RULE always, ENABLE REPLICA RULE replica;
+            CREATE TABLE events (id int PRIMARY KEY) PARTITION BY LIST (id);
+            CREATE TABLE one PARTITION OF events FOR VALUES IN (1); CREATE TABLE two PARTITION OF events FOR VALUES IN (2);
+            CREATE TABLE "Three %" PARTITION OF events FOR VALUES IN (3);
+            CREATE TRIGGER inherited AFTER INSERT ON events FOR EACH ROW EXECUTE FUNCTION note(); ALTER TABLE events ENABLE ALWAYS TRIGGER inherited;
+            ALTER TABLE two ENABLE TRIGGER inherited; ALTER TABLE "Three %" ENABLE REPLICA TRIGGER inherited;
+            CREATE TRIGGER emptied AFTER TRUNCATE ON one EXECUTE FUNCTION note(); ALTER TABLE one ENABLE ALWAYS TRIGGER emptied""")
+        self.begin()
+        self.source.sql(f"""{NEXT}; UPDATE orders SET tenant = 'c' WHERE id = 1; DELETE FROM orders WHERE id = 2;
+                            INSERT INTO events VALUES (1), (2), (3); TRUNCATE one""")
+        self.finish()
+        for query in ("TABLE audit ORDER BY id", "TABLE orders ORDER BY id", MODES):
+            self.assertEqual(self.target.sql(query), self.source.sql(query))
+
+    def test_a_repeated_finish_restores_the_triggers(self):
+        self.source.sql(ORDERS + AUDITED)
+        self.begin()
+        self.source.sql(NEXT)
+        # Each obstacle stops `finish` after the source is closed: the first before the triggers are restored, the second afterwards.
+        staging = self.step("status")["name"]
+        self.target.sql("ALTER TRIGGER always ON orders RENAME TO hidden", "postgres", staging)
+        self.target.sql(f"CREATE DATABASE {staging}_empty", "postgres")
+        self.assertIn('trigger "always"', self.call("finish")["error"]["message"])
+        self.target.sql("ALTER TRIGGER hidden ON orders RENAME TO always", "postgres", staging)
+        self.assertIn("already exists", self.call("finish")["error"]["message"])
+        self.target.sql(f"DROP DATABASE {staging}_empty", "postgres")
+        self.assertEqual(self.record_format(), "2")
+        self.finish()
+        self.assertEqual(self.target.sql(f"{NEXT}; SELECT count(*) FROM audit; {MODES}"), "2\norders|always|A")
+        self.assertEqual(self.record_format(), "1")
+
+    def test_a_record_of_format_1_is_finished_with_its_triggers_unchanged(self):
+        self.source.sql(ORDERS + AUDITED)
+        self.begin()
+        self.target.sql("ALTER TABLE orders ENABLE ALWAYS TRIGGER always", "postgres", self.step("status")["name"])
+        self.target.sql("""UPDATE muster.imports SET state = state::jsonb - 'triggers' || '{"format": 1}'""", "postgres", "postgres")
+        self.finish()
+        self.assertEqual(self.target.sql(MODES), "orders|always|A")
 
     def test_a_subscriber_of_all_tables_continues(self):
         self.source.sql(ORDERS)

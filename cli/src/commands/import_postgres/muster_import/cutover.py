@@ -7,7 +7,7 @@ from . import catalog, fence, teardown, verify
 from .check import omitted
 from .record import DONE, FOLLOWING, SWITCHING, Import
 from .session import Connection, Refused, emit, local, psycopg, run, sql, value
-from .staging import inherit
+from .staging import inherit, restore_triggers
 
 # After this time, the source accepts writes again unless the target has everything.
 PAUSE_SECONDS = 8
@@ -42,7 +42,7 @@ def finish(control: Connection, job: Import) -> None:
     except psycopg.Error as error:
         raise Refused("import-slot-remains", f"{job.database} has moved, but the slot {job.name} remains at the source: {error}",
                       "point the clients at the target, and run `finish` again") from None
-    job.phase, job.conninfo, job.schema = DONE, "", {}
+    job.phase, job.conninfo, job.schema, job.triggers = DONE, "", {}, []
     job.save(control)
 
 
@@ -88,6 +88,7 @@ def _rename(control: Connection, job: Import) -> None:
         run(staging, "DROP SCHEMA IF EXISTS {} CASCADE", job.name)
         for table in job.result.get("forced", []):
             staging.execute(f"ALTER TABLE ONLY {table} FORCE ROW LEVEL SECURITY")
+        restore_triggers(staging, job)
     run(control, "ALTER DATABASE {} CONNECTION LIMIT 0", job.database)
     try:
         teardown.disconnect(control, job.database)

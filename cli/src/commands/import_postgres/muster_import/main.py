@@ -218,7 +218,7 @@ def abort(control: Connection, request: Json) -> Json:
     if not request.get("source_gone"):
         with job.source() as source:
             teardown.at_source(source, job)
-    job.phase, job.conninfo, job.schema = ABORTED, "", {}
+    job.phase, job.conninfo, job.schema, job.triggers = ABORTED, "", {}, []
     job.save(control)
     return {"database": job.database, "name": job.name, "phase": ABORTED}
 

@@ -10,8 +10,8 @@ COPYING, FOLLOWING, SWITCHING, DONE, ABORTING = "copying", "following", "switchi
 # The row of an aborted import is kept, so that a later step does not select an earlier import instead.
 ABORTED = "aborted"
 ENDED = (DONE, ABORTED)
-# Format 2 adds `excluded`. An import without that is stored in format 1, which earlier versions can continue.
-FORMAT = 2
+# Format 2 adds these fields. An import in which they are empty is stored in format 1, which earlier versions can continue.
+FORMAT, ADDED = 2, ("excluded", "triggers")
 # The first key of the advisory locks. The primary's monitoring query looks for it too.
 LOCKS = 7237129
 
@@ -31,10 +31,12 @@ class Import:
     error: Json | None = None
     result: Json = field(default_factory=dict)
     excluded: list[str] = field(default_factory=list)
+    # The triggers that are disabled until the switch: the quoted table, the quoted name, and ALWAYS or REPLICA.
+    triggers: list[list[str]] = field(default_factory=list)
 
     def encode(self) -> Json:
-        state = {name: item for name, item in asdict(self).items() if name != "excluded" or item}
-        return {**state, "format": FORMAT if self.excluded else 1}
+        state = {name: item for name, item in asdict(self).items() if name not in ADDED or item}
+        return {**state, "format": FORMAT if state.keys() & ADDED else 1}
 
     def save(self, control: Connection) -> None:
         control.execute("CREATE TABLE IF NOT EXISTS muster.imports (database text PRIMARY KEY, state json NOT NULL)")

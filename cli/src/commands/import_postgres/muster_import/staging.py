@@ -4,7 +4,7 @@ import re
 import secrets
 from pathlib import Path
 
-from . import teardown
+from . import catalog, teardown
 from .record import Import
 from .session import Connection, local, run, sql, value
 
@@ -12,6 +12,9 @@ EXTENSIONS = "SELECT extname, nspname, extrelocatable FROM pg_extension JOIN pg_
 SETTINGS = """WITH oids AS (SELECT (SELECT oid FROM pg_database WHERE datname = %s) AS declared, (SELECT oid FROM pg_database WHERE datname = %s) AS staging)"""
 GRANTS = """SELECT format('GRANT %%s ON DATABASE %%I TO %%s%%s', privilege_type, %s::text, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
     CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END) FROM pg_database, aclexplode(coalesce(datacl, acldefault('d', datdba))) WHERE datname = %s"""
+# Replication writes to each partition directly, and a partition's trigger has a mode of its own.
+REPLICA_TRIGGERS = f"""SELECT tgrelid::regclass::text, quote_ident(tgname), CASE tgenabled WHEN 'A' THEN 'ALWAYS' ELSE 'REPLICA' END
+    FROM pg_trigger JOIN ({catalog.RELATIONS}) c ON c.oid = tgrelid WHERE {catalog.REPLICATED} AND tgenabled IN ('A', 'R') ORDER BY 1, 2"""
 
 
 def create(control: Connection, source: Connection, job: Import) -> str:
@@ -40,6 +43,19 @@ def _move_extensions(source: Connection, staging: Connection, job: Import) -> No
         if not value(staging, "SELECT true FROM pg_namespace WHERE nspname = %s", theirs[name]):
             run(staging, "CREATE SCHEMA {} AUTHORIZATION {}", theirs[name], job.owner)
         run(staging, "ALTER EXTENSION {} SET SCHEMA {}", name, theirs[name])
+
+
+def disable_triggers(staging: Connection, job: Import) -> None:
+    """Notes in `job` and disables the triggers that replication would fire, whose writes the source sends too. It applies no rules."""
+    job.triggers = [list(row) for row in staging.execute(REPLICA_TRIGGERS)]
+    for table, name, _ in job.triggers:
+        staging.execute(f"ALTER TABLE ONLY {table} DISABLE TRIGGER {name}")
+
+
+def restore_triggers(staging: Connection, job: Import) -> None:
+    """Can be repeated. The subscription must have ended."""
+    for table, name, mode in job.triggers:
+        staging.execute(f"ALTER TABLE ONLY {table} ENABLE {mode} TRIGGER {name}")
 
 
 def inherit(control: Connection, job: Import) -> None:

@@ -45,6 +45,7 @@ def copy(control: Connection, job: Import) -> None:
     with local(job.name) as db:
         run(control, "ALTER DATABASE {} CONNECTION LIMIT 0", job.name)
         teardown.disconnect(db, job.name)
+        staging.disable_triggers(db, job)
         db.execute("ANALYZE")
         run(control, "DROP ROLE {}", job.name)
         # An asynchronous commit would be confirmed to the source before a standby has it.
