@@ -84,6 +84,13 @@ class Contents(PostgresLab):
         member.back_up()
         self.assertIn("in 3 databases", self.worker().order(stage_work())["checks"][-1])
 
+    def test_a_clone_fails_if_its_mask_is_rolled_back(self):
+        self.shop().drain()
+        worker, work, mask = self.worker(), {**stage_work(thorough=False), "action": "clone"}, "UPDATE orders SET id = 0"
+        error = worker.order({**work, "mask": {"shop": f"BEGIN; {mask}; ROLLBACK"}}, expect="failed")["error"]
+        self.assertEqual((error["code"], error["message"]), ("mask-failed", "the masking script of shop changed nothing"))
+        self.assertIn("masked and rewrote shop: 101 rows of public.orders", worker.order({**work, "mask": {"shop": mask}})["checks"])
+
     def test_a_full_backup_is_whole_after_damage(self):
         member = self.primary()
         member.back_up()

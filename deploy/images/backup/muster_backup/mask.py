@@ -20,7 +20,7 @@ def summary(database: str, rows: Mapping[str, int], others: Iterable[str]) -> st
     changes = [f"{count} rows of {table}" for table, count in sorted(rows.items()) if count] + list(others)
     if not changes:
         raise Failure("mask-failed", f"the masking script of {database} changed nothing",
-                      "check its conditions and comments, and write it with `|`; remove it if the database needs no mask")
+                      "check its conditions, comments, rollbacks and error handlers, and write it with `|`; remove it if the database needs no mask")
     more = f" and {len(changes) - TABLES_SHOWN} more" if len(changes) > TABLES_SHOWN else ""
     return f"masked and rewrote {database}: {', '.join(change[:100] for change in changes[:TABLES_SHOWN])}{more}"
 

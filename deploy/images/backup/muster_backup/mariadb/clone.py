@@ -2,6 +2,7 @@
 import re
 import shutil
 import subprocess
+from collections.abc import Iterable
 
 from .. import mask, process
 from ..config import WORK, Config
@@ -16,9 +17,17 @@ ISOLATE = """UPDATE mysql.global_priv
         SET Priv=JSON_SET(JSON_REMOVE(Priv, '$.auth_or'), '$.plugin', 'mysql_native_password', '$.authentication_string', 'invalid')
         WHERE (User, Host) NOT IN (('mysql', 'localhost'), ('root', 'localhost'), ('mariadb.sys', 'localhost')) AND Host<>'';
     TRUNCATE mysql.servers; UPDATE mysql.event SET status='DISABLED'; DROP TABLE IF EXISTS muster.events"""
-CHANGED_ROWS = "SELECT CONCAT(table_schema, '.', table_name), rows_changed FROM information_schema.table_statistics WHERE table_schema <> 'mysql'"
-SCHEMA_CHANGES = """SELECT SUM(variable_value) FROM information_schema.global_status
-    WHERE variable_name IN ('COM_TRUNCATE', 'COM_ALTER_TABLE', 'COM_DROP_TABLE', 'COM_DROP_DB')"""
+# The server's counters include rows that were rolled back, and statements that failed.
+WRITTEN_ROWS = "SELECT table_schema, table_name, rows_changed FROM information_schema.table_statistics WHERE rows_changed"
+COUNTERS = """SELECT SUM(IF(variable_name LIKE 'COM%', variable_value, 0)), SUM(IF(variable_name LIKE 'HANDLER%', variable_value, 0))
+    FROM information_schema.global_status WHERE variable_name IN
+    ('COM_TRUNCATE', 'COM_ALTER_TABLE', 'COM_DROP_TABLE', 'COM_DROP_DB', 'HANDLER_ROLLBACK', 'HANDLER_SAVEPOINT_ROLLBACK')"""
+# Each table with its quoted name, in hexadecimal because the client escapes backslashes.
+TABLES = """SELECT table_schema, table_name, HEX(CONCAT('`', REPLACE(table_schema, '`', '``'), '`.`', REPLACE(table_name, '`', '``'), '`'))
+    FROM information_schema.tables WHERE table_type IN ('BASE TABLE', 'SYSTEM VERSIONED') AND table_schema NOT IN ('mysql', 'performance_schema', 'sys')"""
+# ALTER TABLE changes the columns, and TRUNCATE gives an InnoDB table a new ID, even if it was empty.
+LAYOUTS = """SELECT table_schema, table_name, column_name, column_type FROM information_schema.columns;
+    SELECT name, table_id FROM information_schema.innodb_sys_tables"""
 ERROR = re.compile(r"^ERROR \d+ \((?P<state>\w{5})\) at line (?P<line>\d+): (?P<message>.*)", re.MULTILINE)
 
 
@@ -42,12 +51,32 @@ def prepare(config: Config, run: Run, result: Result) -> None:
 
 
 def _mask(client: Client, database: str, script: str) -> str:
-    ((before,),) = client.rows(f"FLUSH TABLE_STATISTICS; {SCHEMA_CHANGES}")
+    """The counters say how much the script wrote. A comparison of the tables says whether it was committed."""
+    def layouts() -> set[tuple[str, ...]]:
+        return set(map(tuple, client.rows(LAYOUTS)))
+
+    tables = {(schema, name): bytes.fromhex(quoted).decode() for schema, name, quoted in client.rows(TABLES)}
+    old_checksums, old_layouts = _checksums(client, tables.values()), layouts()
+    (before,) = client.rows(f"FLUSH TABLE_STATISTICS; {COUNTERS}")
     _run_script(client, database, script)
-    ((after,),) = client.rows(SCHEMA_CHANGES)
-    statements = int(after) - int(before)
-    rows = {table: int(count) for table, count in client.rows(CHANGED_ROWS)}
-    return mask.summary(database, rows, [f"{statements} TRUNCATE, ALTER or DROP statements"] if statements else [])
+    (after,) = client.rows(COUNTERS)
+    statements, rollbacks = (int(new) - int(old) for old, new in zip(before, after, strict=True))
+    written = {(schema, name): int(count) for schema, name, count in client.rows(WRITTEN_ROWS) if (schema, name) in tables}
+    checksums = _checksums(client, tables.values() if statements else (tables[table] for table in written))
+    changed = {table for table, quoted in tables.items() if quoted in checksums and checksums[quoted] != old_checksums[quoted]}
+    rows = {".".join(table): count for table, count in written.items() if table in changed}
+    is_altered = statements and (changed - written.keys() or old_layouts - layouts())
+    others = [f"{statements} TRUNCATE, ALTER or DROP statements"] if is_altered else []
+    if rollbacks:
+        return mask.summary(database, {}, [f"up to {count} rows of {table}" for table, count in sorted(rows.items())] + others)
+    return mask.summary(database, rows, others)
+
+
+def _checksums(client: Client, tables: Iterable[str]) -> dict[str, str]:
+    """Reads all rows of the tables, whose names are quoted. The checksum of a missing table is NULL."""
+    names = list(tables)
+    rows = client.rows("; ".join(f"CHECKSUM TABLE {name} EXTENDED" for name in names)) if names else []
+    return {name: checksum for name, (_, checksum) in zip(names, rows, strict=True)}
 
 
 def _run_script(client: Client, database: str, script: str) -> None:

@@ -8,6 +8,7 @@ import subprocess
 from .. import mask, process
 from ..config import Config
 from ..driver import Result, Run, warning
+from ..errors import Failure
 from . import handover, leftovers, stage
 from .server import Server
 
@@ -47,10 +48,14 @@ POPULATED = "SELECT oid::regclass FROM pg_class WHERE relkind = 'm' AND relispop
 # A session reports its statistics when it exits.
 AWAIT_EXIT = """DO $$ BEGIN WHILE EXISTS (SELECT FROM pg_stat_activity WHERE usename = 'muster_mask') LOOP
   PERFORM pg_sleep(0.05), pg_stat_clear_snapshot(); END LOOP; END $$"""
-# Each table with its changed rows, and with what TRUNCATE and ALTER TABLE change.
-TABLES = """SELECT relid::regclass, n_tup_ins + n_tup_upd + n_tup_del,
+# Each table with its written rows, its committed rows, whether it was analyzed, and what TRUNCATE and ALTER TABLE change.
+# The first count includes what was rolled back. The second does not, but ANALYZE resets it.
+TABLES = """SELECT relid::regclass, n_tup_ins + n_tup_upd + n_tup_del, n_mod_since_analyze, analyze_count > 0,
        concat_ws(' ', pg_relation_filenode(relid), (SELECT count(*) FROM pg_attribute WHERE attrelid = relid AND NOT attisdropped))
 FROM pg_stat_all_tables WHERE relid IN (SELECT relid FROM pg_stat_user_tables) OR relid = 'pg_largeobject'::regclass"""
+# Whether all transactions since the given one have committed. A subtransaction that writes has an ID and a status of its own.
+ALL_COMMITTED = """SELECT NOT EXISTS (SELECT FROM generate_series({}, pg_current_xact_id()::text::bigint - 1) id
+  WHERE pg_xact_status(id::text::xid8) IS DISTINCT FROM 'committed')"""
 ERROR = re.compile(r"^psql:<stdin>:(?P<line>\d+): ERROR:  (?P<state>\w{5}): (?P<message>.*)", re.MULTILINE)
 
 
@@ -85,17 +90,21 @@ def prepare(config: Config, run: Run, staged: Result) -> Result:
 
 
 def _mask(server: Server, database: str, script: str) -> str:
-    def tables() -> dict[str, tuple[int, str]]:
-        return {name: (int(rows), layout) for name, rows, layout in server.query(TABLES, database)}
-
     server.query(CREATE_ROLE, database)
-    before = tables()
+    before = {name: layout for name, *_, layout in server.query(TABLES, database)}
+    ((first, _),) = server.query("SELECT pg_current_xact_id(), pg_stat_reset()", database)
     _run_script(server, database, script)
     server.query(AWAIT_EXIT)
-    after = tables()
+    is_all_committed = server.query(ALL_COMMITTED.format(first)) == [["t"]]
+    tables = [table for table in server.query(TABLES, database) if table[0] in before]
     server.query(DROP_ROLE, database)
-    rows = {name: after[name][0] - count for name, (count, _) in before.items() if name in after}
-    altered = [name for name, (_, layout) in sorted(before.items()) if name not in after or after[name][1] != layout]
+    rows = {name: int(written if is_all_committed else committed) for name, written, committed, *_ in tables}
+    after = {name: layout for name, *_, layout in tables}
+    altered = [name for name, layout in sorted(before.items()) if after.get(name) != layout]
+    is_uncertain = any(int(written) and analyzed == "t" for _, written, _, analyzed, _ in tables)
+    if is_uncertain and not altered and not any(rows.values()):
+        raise Failure("mask-failed", f"the masking script of {database} rolled changes back and ran ANALYZE, so it may have changed nothing",
+                      "remove ANALYZE from it; the refresh analyzes all tables afterwards")
     return mask.summary(database, rows, (f"truncated, altered or dropped {name}" for name in altered))
 
 
