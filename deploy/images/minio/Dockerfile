@@ -21,6 +21,7 @@ FROM dependencies AS build
 COPY member member
 COPY fixes fixes
 # `replace FILE RECEIVER FUNCTION` renames a function that fixes/ defines again. If it matches nothing, the compiler fails.
+# `edit FILE FUNCTION OLD NEW` changes the one line of a function or type that matches OLD, and fails unless there is exactly one.
 # `seconds FILE CONSTANT VALUE` shortens the timers that keep the objects of a lost server locked for up to two minutes.
 RUN set -eu; \
     cd "$(go list -m -f '{{.Dir}}' github.com/minio/minio)"; \
@@ -35,8 +36,11 @@ RUN set -eu; \
     replace common-main.go '' initConsoleServer; \
     replace erasure-healing.go erasureObjects HealObject; \
     replace erasure-object.go erasureObjects getObjectFileInfo; \
+    replace iam.go IAMSys UpdateServiceAccount; \
     replace metacache-walk.go xlStorage WalkDir; \
     replace object-api-options.go '' putOptsFromReq; \
+    replace object-handlers.go objectAPIHandlers DeleteObjectTaggingHandler; \
+    replace object-handlers.go objectAPIHandlers GetObjectTaggingHandler; \
     replace object-handlers.go objectAPIHandlers PutObjectExtractHandler; \
     replace object-handlers.go objectAPIHandlers SelectObjectContentHandler; \
     replace os-instrumented.go '' Mkdir; \
@@ -44,6 +48,21 @@ RUN set -eu; \
     replace storage-rest-client.go storageRESTClient call; \
     replace storage-rest-client.go storageRESTClient callGet; \
     replace storage-rest-server.go storageRESTServer ReadMultiple; \
+    edit() { \
+      lines="/^\(func\|type\) \(([^)]*) \)\?$2[( ]/,/^}/"; \
+      [ "$(sed -n "${lines}p" "cmd/$1" | grep -c "$3")" = 1 ]; \
+      sed -i "${lines}s/$3/$4/" "cmd/$1"; \
+    }; \
+    edit admin-handlers-users.go UpdateServiceAccount 'if sp.Version == "" .* {' 'if string(updateReq.NewPolicy) == "null" {'; \
+    edit admin-handlers-users.go importIAM 'globalIAMSys.AddUsersToGroup(ctx, group, grpInfo.Members)' 'importGroup(ctx, group, grpInfo)'; \
+    edit admin-handlers-users.go importIAM 'newServiceAccountOpts{' '& status: svcAcctReq.Status,'; \
+    edit bucket-listobjects-handlers.go listObjectsV2Handler 'listObjectsV2InArchive(ctx,' 'listReadableArchive(ctx, r,'; \
+    edit iam.go newServiceAccountOpts 'name, description' '&, status'; \
+    edit iam.go NewServiceAccount 'string(auth.AccountOn)' 'initialStatus(opts.status)'; \
+    edit iam-store.go UpdateServiceAccount 'nosp := .*' 'nosp := removesPolicy(opts.sessionPolicy)'; \
+    for handler in upstreamDelete upstreamGet Put; do \
+      edit object-handlers.go "${handler}ObjectTaggingHandler" 'getProxyTargets(.*)' 'taggingTargets()'; \
+    done; \
     sed -i '/^func .* PostPolicyBucketHandler(/,/^}/s/getConditionValues(r, "", cred)/formConditionValues(r, formValues, cred)/' cmd/bucket-handlers.go; \
     grep -q formConditionValues cmd/bucket-handlers.go; \
     sed -i -E 's/subPolicy\.IsAllowed\(/policyAllows(*subPolicy, /; s/(combinedPolicy|sys\.GetCombinedPolicy\([a-z.]+\))\.IsAllowed\(/policyAllows(\1, /' cmd/iam.go; \

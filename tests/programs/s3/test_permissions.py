@@ -4,15 +4,28 @@ import datetime
 import hashlib
 import io
 import json
+import threading
 import zipfile
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
+import admin
 from botocore.auth import S3SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from lab import free_port, wait
 from servers import BUCKET, ROOT, SECRET, Servers, read
-from test_requests import Request, allow, client_of, get, is_allowed, user_with
+from test_requests import (
+    Request,
+    allow,
+    allow_anybody,
+    client_of,
+    equals,
+    get,
+    is_allowed,
+    user_with,
+    with_trailer,
+)
 
 OBJECTS = f"arn:aws:s3:::{BUCKET}/*"
 
@@ -27,19 +40,30 @@ def versioned(s3: Any) -> str:
 
 def permanent_user(s3: Any, *statements: dict[str, Any]) -> Credentials:
     """Imported as the agent does it. The policy of temporary keys is evaluated differently."""
-    user, content = Credentials("app", "secret-of-the-app"), io.BytesIO()
-    files = {"policies": {"own": {"Version": "2012-10-17", "Statement": statements}},
-             "users": {"app": {"secretKey": user.secret_key, "status": "enabled"}}, "user_mappings": {"app": {"version": 0, "policy": "own"}}}
-    with zipfile.ZipFile(content, "w") as archive:
-        for name, entries in files.items():
-            archive.writestr(f"iam-assets/{name}.json", json.dumps(entries))
-    request = Request(f"{s3.meta.endpoint_url}/minio/admin/v3/import-iam-v2", {}, content.getvalue())
-    wait("the user", lambda: request.signed().send().status == 200, 60)
+    user = Credentials("app", "secret-of-the-app")
+    admin.import_accounts(s3, policies={"own": {"Version": "2012-10-17", "Statement": statements}},
+                          users={"app": {"secretKey": user.secret_key, "status": "enabled"}}, user_mappings={"app": {"version": 0, "policy": "own"}})
     return user
 
 
 def retention(days: int) -> dict[str, Any]:
     return {"Mode": "GOVERNANCE", "RetainUntilDate": datetime.datetime.now(datetime.UTC) + datetime.timedelta(days)}
+
+
+class ReplicationTarget(BaseHTTPRequestHandler):
+    """Accepts every request, and records the methods of those for tags."""
+
+    def respond(self) -> None:
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if "tagging" in self.path:
+            self.server.tagging.append(self.command)
+        body = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>" * ("versioning" in self.path)
+        self.send_response_only(204 if self.command == "DELETE" else 200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_DELETE = do_GET = do_HEAD = do_PUT = respond
 
 
 class Permissions(Servers):
@@ -108,3 +132,75 @@ class Permissions(Servers):
         targets = [s3.generate_presigned_url("get_object", {"Bucket": BUCKET, "Key": "key"}), f"{s3.meta.endpoint_url}/minio/health/live"]
         links = [base64.urlsafe_b64encode(target.encode()).decode().rstrip("=") for target in targets]
         self.assertEqual([get(f"http://{self.host}:{port}/api/v1/download-shared-object/{link}").send().status for link in links], [200, 403])
+
+    def test_only_a_permitted_tagging_request_shows_whether_a_key_exists(self) -> None:
+        s3 = self.service(1)[0].s3
+        for state in ("open", "closed"):
+            s3.put_object(Bucket=BUCKET, Key=state, Body=b"", Tagging=f"state={state}")
+        actions, is_open = ("GetObjectTagging", "DeleteObjectTagging"), equals("s3:ExistingObjectTag/state", "open")
+        requests = [get(f"{s3.meta.endpoint_url}/{BUCKET}/{key}?tagging=", method=method)
+                    for key in ("missing", "closed", "open") for method in ("GET", "DELETE")]
+
+        def statuses(*statements: dict[str, Any]) -> list[int]:
+            user = user_with(s3, *statements)
+            return [request.signed(user=user).send().status for request in requests]
+        found = {
+            "anonymous": [request.send().status for request in requests],
+            "wrong secret": [request.signed("wrong").send().status for request in requests],
+            "other rights": statuses(allow("PutObject")),
+            "by tag": statuses(*(allow(action, is_open) for action in actions)),
+            "permitted": statuses(*map(allow, actions)),
+        }
+        self.assertEqual(found, dict.fromkeys(found, [403] * 6) | {"by tag": [403] * 4 + [200, 204], "permitted": [404, 404, 200, 204, 200, 204]})
+
+    def test_tagging_requests_do_not_reach_a_replication_target(self) -> None:
+        s3 = self.service(1)[0].s3
+        versioned(s3)
+        remote = ThreadingHTTPServer((self.host, 0), ReplicationTarget)
+        remote.tagging = []
+        threading.Thread(target=remote.serve_forever).start()
+        self.addCleanup(remote.server_close)
+        self.addCleanup(remote.shutdown)
+        target = {"endpoint": f"{self.host}:{remote.server_port}", "targetbucket": BUCKET, "type": "replication", "region": "us-east-1",
+                  "credentials": {"accessKey": "remote", "secretKey": "secret-of-the-target"}}
+        arn = json.loads(wait("the target", lambda: admin.call(s3, "PUT", f"set-remote-target?bucket={BUCKET}", admin.encrypted(target)), 60))
+        body = ("<ReplicationConfiguration><Rule><Status>Enabled</Status><Priority>1</Priority>"
+                "<DeleteMarkerReplication><Status>Disabled</Status></DeleteMarkerReplication><DeleteReplication><Status>Disabled</Status></DeleteReplication>"
+                f"<Destination><Bucket>{arn}</Bucket></Destination></Rule></ReplicationConfiguration>")
+        self.assertEqual(Request(f"{s3.meta.endpoint_url}/{BUCKET}?replication=", {}, body.encode()).signed().send().status, 200)
+        url = f"{s3.meta.endpoint_url}/{BUCKET}/missing?tagging="
+        requests = [get(url), Request(url, {}, b"<Tagging><TagSet></TagSet></Tagging>"), get(url, method="DELETE")]
+        self.assertEqual(([request.signed().send().status for request in requests], remote.tagging), ([404] * 3, []))
+
+    def test_conditions_know_the_signature_of_an_upload_with_a_trailer(self) -> None:
+        s3 = self.service(1)[0].s3
+        upload, found = with_trailer(f"{s3.meta.endpoint_url}/{BUCKET}/key"), {}
+        conditions = {"s3:authType": "REST-HEADER", "s3:signatureversion": "AWS4-HMAC-SHA256"}
+        for key, value in conditions.items():
+            allow_anybody(s3, allow("PutObject", equals(key, value)))
+            users = [user_with(s3, allow("PutObject", equals(key, value))), user_with(s3, allow("*"), allow("PutObject", equals(key, value), "Deny"))]
+            found[key] = [request.send().status for request in (*(upload.signed(user=user) for user in users), upload)]
+        self.assertEqual(found, {key: [200, 403, 403] for key in conditions})
+
+    def test_listing_an_archive_needs_the_right_to_read_it(self) -> None:
+        s3, content = self.service(1)[0].s3, io.BytesIO()
+        with zipfile.ZipFile(content, "w") as files:
+            files.writestr("file", "content")
+        s3.put_object(Bucket=BUCKET, Key="a.zip", Body=content.getvalue(), Tagging="state=closed")
+        is_closed, url = equals("s3:ExistingObjectTag/state", "closed"), f"{s3.meta.endpoint_url}/{BUCKET}?list-type=2"
+        listings = [get(f"{url}&prefix={prefix}&versionId=null", {"X-Minio-Extract": "true"}) for prefix in ("a.zip%2F", "%2Fa.zip%2F")]
+        rights = {
+            "read": [allow("GetObject")],
+            "read by tag": [allow("GetObject", is_closed)],
+            "none": [],
+            "denied by tag": [allow("GetObject"), allow("GetObject", is_closed, "Deny")],
+            "denied by name": [allow("GetObject"), allow("GetObject", effect="Deny") | {"Resource": [f"arn:aws:s3:::{BUCKET}/a.zip"]}],
+            "another version": [allow("GetObject", equals("s3:versionid", "null"))],
+            "a prefix of listings": [allow("*", equals("s3:prefix", "a.zip/"))],
+        }
+        found = {}
+        for name, statements in rights.items():
+            allow_anybody(s3, allow("ListBucket"), *statements)
+            user = user_with(s3, allow("ListBucket"), *statements)
+            found[name] = {request.send().status for listing in listings for request in (listing, listing.signed(user=user))}
+        self.assertEqual(found, {name: {200 if name.startswith("read") else 403} for name in rights})

@@ -62,12 +62,16 @@ func guardConditions(next http.Handler) http.Handler {
 			return
 		}
 		if r.Method == http.MethodPut || readsWithoutTags(r) {
-			lookup := sync.OnceValue(func() map[string]string { return readStoredTags(r) })
-			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), storedTagsKey{}, lookup)))
+			next.ServeHTTP(w, withStoredTags(r, func() map[string]string { return readStoredTags(r) }))
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// withStoredTags returns a copy of a request whose conditions test these tags. They are read once, if at all.
+func withStoredTags(r *http.Request, read func() map[string]string) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), storedTagsKey{}, sync.OnceValue(read)))
 }
 
 // misplacedHeader names a header that cannot be ignored: a handler sets it too, or its effect would be ambiguous.
@@ -100,6 +104,10 @@ func getConditionValues(r *http.Request, location string, cred auth.Credentials)
 	reduced.URL = &url.URL{RawQuery: reduced.Form.Encode()}
 	values := upstreamGetConditionValues(&reduced, location, cred)
 	values["versionid"] = []string{effectiveVersion(r, query)}
+	if isRequestSignatureV4(r) && (isRequestSignStreamingTrailerV4(r) || isRequestUnsignedTrailerV4(r)) {
+		// MinIO leaves both empty for an upload with a trailing checksum (SN-2026-023).
+		values["signatureversion"], values["authType"] = []string{signV4Algorithm}, []string{"REST-HEADER"}
+	}
 	delete(values, "SourceIp")
 	if address := clientAddress(r); address.IsValid() {
 		values["SourceIp"] = []string{address.String()}
@@ -204,9 +212,9 @@ func readsArchive(r *http.Request) bool {
 	return r.Header.Get(xMinIOExtract) == "true" && (r.Method == http.MethodHead || r.Method == http.MethodGet && !readsSetting)
 }
 
-// readStoredTags returns the tags of the object that is copied or read, or those that PutObjectTagging replaces.
+// readStoredTags returns the tags of the object that is copied or read, or those that a tagging request acts on.
 func readStoredTags(r *http.Request) map[string]string {
-	query, store := r.URL.Query(), newObjectLayerFn()
+	query := r.URL.Query()
 	var bucket, object string
 	if source := copySourceOf(r); source != nil {
 		bucket, object = path2BucketObject(source.Path)
@@ -218,11 +226,16 @@ func readStoredTags(r *http.Request) map[string]string {
 			object = archive
 		}
 	}
+	return readTags(r.Context(), bucket, object, effectiveVersion(r, query))
+}
+
+func readTags(ctx context.Context, bucket, object, version string) map[string]string {
+	store := newObjectLayerFn()
 	if store == nil || object == "" {
 		return nil
 	}
 	// The handler may already hold the object's lock. If the object cannot be read, the handler reports that.
-	info, err := store.GetObjectInfo(r.Context(), bucket, object, ObjectOptions{VersionID: effectiveVersion(r, query), NoLock: true})
+	info, err := store.GetObjectInfo(ctx, bucket, object, ObjectOptions{VersionID: version, NoLock: true})
 	if err != nil {
 		return nil
 	}

@@ -50,7 +50,7 @@ func checkRequest(r *http.Request) *APIError {
 		// CVE-2026-41145
 		return denied("A streaming upload must be signed in the Authorization header.")
 	case isRequestUnsignedTrailerV4(r) && isRequestSignatureV4(r) && !hasCurrentDate(r):
-		// MinIO checks the date of every other signed request. This one could be replayed with any content.
+		// MinIO checks the date of every other signed request. This one could be replayed with any content (SN-2026-023).
 		skewed := errorCodes.ToAPIErr(ErrRequestTimeTooSkewed)
 		return &skewed
 	case hasReplicationField(r.Header) || hasReplicationField(query):
