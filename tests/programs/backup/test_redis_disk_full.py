@@ -10,7 +10,7 @@ user muster-admin on >admin ~* &* +@all
 user app on >app ~* &* +@all -@admin
 user reader on >reader ~* &* +@read
 """
-SCRIPT = "return redis.call('set', 'a', 1)"
+MOVE = "return redis.call('lpush', 'active', redis.call('rpop', 'jobs'))"
 
 
 class DiskFull(Lab):
@@ -45,7 +45,7 @@ class DiskFull(Lab):
         for number in range(10):
             self.assertEqual(call("-x", "rpush", "jobs", text=os.urandom(2 << 20).hex()), str(number + 1))
         self.assertEqual([probe("lift"), probe("restrict"), probe("restrict")], [1, 0, 0])
-        for words in (["set", "a", "1"], ["xgroup", "create", "s", "g", "0", "mkstream"], ["eval", SCRIPT, "0"]):
+        for words in (["set", "a", "1"], ["xgroup", "create", "s", "g", "0", "mkstream"], ["eval", MOVE, "0"]):
             self.assertRegex(call(*words), "NOPERM|can't run|ACL failure")
         self.assertIn("NOPERM", call("del", "jobs", user="reader"))
         self.assertEqual([call("llen", "jobs", user="reader"), call("set", "own", "1", user="muster-admin")], ["10", "OK"])

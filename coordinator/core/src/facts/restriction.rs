@@ -80,7 +80,8 @@ fn is_fault_of_host(state: &State, name: &Name, host: &HostId) -> bool {
     };
     let members = state.members.of(name).map(|(_, row)| row);
     let others: Vec<&Member> = members.filter(|row| row.is_planned() && row.host != *host).collect();
-    disk(state, host).is_some_and(|disk| data < disk.bytes / 2)
+    // An agent marks the member that fills a disk at the reserve, and one that only grows beside the cause at half of it.
+    disk(state, host).is_some_and(|disk| data < disk.bytes / 2 && disk.free < disk.reserve / 4 * 3)
         && others.len() >= 2
         && others.into_iter().all(is_sound)
 }

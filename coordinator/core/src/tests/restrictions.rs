@@ -60,7 +60,13 @@ fn all_members_are_restricted_until_the_smallest_disk_has_space() {
 #[test]
 fn other_files_on_one_host_stop_writes_only_if_the_other_members_cannot_continue() {
     let mut world = database();
-    for (slot, others) in [(1, 0), (2, 0), (3, 76)] {
+    for (slot, others) in [(1, 0), (2, 0), (3, 75)] {
+        fill(&mut world, DATABASE, slot, 10, others);
+    }
+    assert_eq!(asked(&world, DATABASE, RESTRICT).len(), 3, "its own growth has reached the reserve");
+
+    let mut world = database();
+    for (slot, others) in [(1, 0), (2, 0), (3, 78)] {
         fill(&mut world, DATABASE, slot, 10, others);
     }
     assert_eq!(asked(&world, DATABASE, RESTRICT), []);
@@ -69,7 +75,7 @@ fn other_files_on_one_host_stop_writes_only_if_the_other_members_cannot_continue
     );
 
     let mut world = database();
-    for (slot, own, others) in [(1, 10, 0), (2, 10, 38), (3, 45, 41)] {
+    for (slot, own, others) in [(1, 10, 0), (2, 10, 38), (3, 45, 43)] {
         fill(&mut world, DATABASE, slot, own, others);
     }
     assert_eq!(asked(&world, DATABASE, RESTRICT).len(), 3, "the second disk is as full, and has not said so");

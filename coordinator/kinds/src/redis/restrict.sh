@@ -28,6 +28,8 @@ rules=$(cli eval '
   add(redis.call("command"))
   return table.concat(rules, " ")' 0)
 case $rules in -*) ;; *) exit $failed ;; esac
+# A script is not rolled back, so one that moves an item between two keys would only remove it.
+rules="$rules -eval -evalsha -fcall"
 users=$(cli acl list | sed -n '/^user muster-/d; s/^user \([^ ]*\) on .*/\1/p')
 for user in $users; do
   [ "$(echo "acl setuser $user $rules" | cli)" = OK ] || exit $failed

@@ -14,7 +14,7 @@ impl Restriction for Redis {
     }
 
     fn instructions(&self) -> &'static str {
-        "commands that add data fail with NOPERM; to free space, delete keys, and the append-only file is then rewritten"
+        "scripts and commands that add data fail with NOPERM; to free space, delete keys, and the append-only file is then rewritten"
     }
 
     fn command(&self, service: &Name) -> String {
