@@ -18,6 +18,8 @@ use crate::state::persistent::PersistentState;
 
 /// The exit code that Docker records for a container that was running when the host lost power.
 const POWER_LOSS: i64 = 255;
+/// The exit code after SIGKILL.
+const KILLED: i64 = 137;
 
 /// One step for one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -335,7 +337,8 @@ impl<'a> Round<'a> {
     }
 
     /// Whether an unclean stop may have left files in the container that keep it from serving, such as a pid file or one that
-    /// was not synced. After a crash, each container first gets one restart, because renewing it discards its files.
+    /// was not synced. A container that exited by itself first gets one restart, because renewing it discards its files. One that
+    /// was killed does not: a supervisor in it could keep running without its daemon.
     fn needs_renewal(&self, container: &ContainerStatus) -> bool {
         let ContainerPhase::Stopped { code } = container.state else { return false };
         let options = &self.plan.rendered.options;
@@ -343,7 +346,7 @@ impl<'a> Round<'a> {
         options.writable_root
             && !options.run_once
             && matches!(self.memory.phase, Phase::Crashed(_))
-            && (code == POWER_LOSS || self.memory.failed_restarts() % 2 == 1)
+            && (matches!(code, POWER_LOSS | KILLED) || self.memory.failed_restarts() % 2 == 1)
             && is_possible
             && self.missing(true).is_none()
     }

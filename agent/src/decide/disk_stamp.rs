@@ -62,10 +62,11 @@ impl Verification {
         self.pending.is_some()
     }
 
-    /// The counts for a heartbeat.
+    /// The counts for a heartbeat. An unverified one is omitted, because a new leader would return it as evidence.
     #[must_use]
     pub fn counts(&self, own: &HostId) -> BTreeMap<HostId, u64> {
-        self.known.witnessed.clone().into_iter().chain([(own.clone(), self.stored.count)]).collect()
+        let own = (!self.is_pending()).then(|| (own.clone(), self.stored.count));
+        self.known.witnessed.clone().into_iter().chain(own).collect()
     }
 
     /// Records the counts and the clock of an acknowledgement. A leader that sends none keeps no stamps.
@@ -239,6 +240,16 @@ mod tests {
             assert_eq!(boot.0.disk.next().count, 7, "the evidence stays until it was compared");
             assert_eq!(boot.step(at), step, "{known} at {at}");
         }
+    }
+
+    #[test]
+    fn a_host_is_no_witness_of_its_own_stamp() {
+        let mut boot = Boot::new(STOPPED);
+        let reported = boot.0.disk.counts(&host()).get(&host()).copied();
+        boot.hears(reported.unwrap_or_default(), 1);
+        assert_eq!(boot.step(1), "waits");
+        boot.hears(8, 2_000);
+        assert_eq!(boot.step(2_000), "held");
     }
 
     #[test]

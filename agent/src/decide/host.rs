@@ -403,12 +403,13 @@ mod tests {
     }
 
     #[test]
-    fn a_writable_container_is_renewed_after_a_power_loss_or_a_failed_restart() {
+    fn a_writable_container_is_renewed_after_a_power_loss_a_kill_or_a_failed_restart() {
         let writable: fn(&mut MemberPlan) = |member| member.rendered.options.writable_root = true;
         let (renewed, kept) = (Outcome::Renewed(Arc::default()), Outcome::Guarded(String::new()));
         for (change, codes, renewal, steps, restarts) in [
             (writable, &[255][..], &renewed, "renew create start", 1),
-            (writable, &[137, 1, 1, 1], &renewed, "start renew create start start renew create start", 4),
+            (writable, &[137], &renewed, "renew create start", 1),
+            (writable, &[2, 1, 1, 1], &renewed, "start renew create start start renew create start", 4),
             (writable, &[255, 1], &kept, "keep start start", 2),
             (|_| (), &[255, 1], &renewed, "start start", 2),
         ] {
