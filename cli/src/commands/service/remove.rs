@@ -19,11 +19,23 @@ use crate::wait;
 /// A host that is down this long is assumed not to be rebooting, so the CLI stops waiting for it during a removal.
 const DOWN_GRACE: Millis = Millis::seconds(120);
 
-/// Whether the service is backed up, and a backup can be taken now.
-fn can_back_up(service: &ServiceView) -> bool {
+fn has_backups(service: &ServiceView) -> bool {
     service.backup.as_ref().is_some_and(|backup| backup.lineage.is_some())
-        && !service.stopped
-        && !matches!(service.health.word, HealthWord::Down | HealthWord::Unknown)
+}
+
+const fn is_serving(service: &ServiceView) -> bool {
+    !service.stopped && !matches!(service.health.word, HealthWord::Down | HealthWord::Unknown)
+}
+
+/// Whether a last backup is taken. It fails if that is not possible and the data would be deleted.
+fn takes_last_backup(service: &ServiceView, destroy_data: bool) -> Result<bool> {
+    if has_backups(service) && !is_serving(service) && destroy_data {
+        let name = &service.name;
+        let message = format!("{name} is not serving, so no last backup can be taken; nothing was removed");
+        let hint = "start it and wait until it is healthy; to remove it anyway, pass --no-backup";
+        return Err(Failure::new(Exit::Refused, message).hint(hint).into());
+    }
+    Ok(has_backups(service) && is_serving(service))
 }
 
 /// What the backups will lack if no last one is taken.
@@ -47,7 +59,8 @@ pub async fn run(
     let client = app.client()?;
     let view = client.status(CALL_RETRY).await?;
     let present = view.services.iter().find(|one| one.name == *service);
-    let backs_up = !no_backup && present.is_some_and(can_back_up);
+    let backs_up =
+        present.filter(|_| !no_backup).map_or(Ok(false), |it| takes_last_backup(it, destroy_data))?;
     if let Some(warning) = present.filter(|_| !backs_up).and_then(backup_warning) {
         app.console.note(format!("warning: {warning}"));
     }

@@ -51,7 +51,9 @@ def services(**more):
         yield more
     finally:
         for name in reversed(more):
-            muster(f"service remove {name} --destroy-data", code=None)
+            # The first is refused for a service that is down.
+            for option in ("", " --no-backup"):
+                muster(f"service remove {name} --destroy-data{option}", code=None)
 
 
 def members(service):

@@ -67,6 +67,12 @@ fn run(platform: &Platform) -> Result<Value> {
     })?;
     // Only the backup that the removal takes has this line.
     let sum = shell(platform, "echo last >>/data/file && sha256sum /data/file")?;
+    step("the data of a stopped service is not deleted without a last backup", || {
+        platform.cli.run(&["--yes", "service", "stop", SERVICE])?;
+        commands::failure(platform, &["--yes", "service", "remove", SERVICE, "--destroy-data"])?;
+        platform.cli.run(&["--yes", "service", "start", SERVICE])?;
+        platform.wait_healthy(SERVICE, SOON)
+    })?;
     let empty = step("the plan for its successor names its backups", || {
         platform.cli.run(&["--yes", "service", "remove", SERVICE, "--destroy-data"])?;
         let output = apply(platform, &repository, 1)?;
