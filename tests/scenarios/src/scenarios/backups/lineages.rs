@@ -69,7 +69,8 @@ fn run(platform: &Platform) -> Result<Value> {
     let sum = shell(platform, "echo last >>/data/file && sha256sum /data/file")?;
     step("the data of a stopped service is not deleted without a last backup", || {
         platform.cli.run(&["--yes", "service", "stop", SERVICE])?;
-        commands::failure(platform, &["--yes", "service", "remove", SERVICE, "--destroy-data"])?;
+        let refusal = commands::failure(platform, &["service", "remove", SERVICE, "--destroy-data"])?;
+        ensure!(refusal.contains("--no-backup"), "{refusal}");
         platform.cli.run(&["--yes", "service", "start", SERVICE])?;
         platform.wait_healthy(SERVICE, SOON)
     })?;
