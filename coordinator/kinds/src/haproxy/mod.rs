@@ -104,7 +104,8 @@ impl Kind for Haproxy {
             // An outgoing member may receive writes until it is retired.
             follows_outgoing: true,
             // 1: the request filter of S3, `/primary`, and no shutdown of sessions that are still connecting.
-            file_revision: 1,
+            // 2: replicas are rarely checked for the primary role while the primary passes its checks.
+            file_revision: 2,
             ..Policy::DEFAULT
         }
     }

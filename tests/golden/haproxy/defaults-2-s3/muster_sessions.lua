@@ -19,6 +19,8 @@ local STARTUP_MS = 600
 local UNREACHABLE_MS = 60000
 -- With more old processes than this, the oldest ends its sessions. The memory limit allows for them.
 local OLD_PROCESSES_MAX = 8
+-- While a primary passes its checks, the servers that have refused that role are checked only for a moment at this interval.
+local SURVEY_EVERY_MS, SURVEY_MS = 5000, 400
 local HEALTH_PORT = 8404
 
 local function now_ms()
@@ -52,8 +54,12 @@ local function last_check(handle)
 end
 
 local function observe(backend, server, now)
+  if server.unchecked then
+    return
+  end
   local result, down = last_check(server.handle)
   local passed = result == "L7OK"
+  server.passed = passed
   server.promoted = passed and server.refused
   server.up = passed or (server.up and not down)
   if passed or result == "L7STS" or result == "L4CON" then
@@ -76,6 +82,20 @@ local function elect(backend)
     if server.up and (server.promoted or not (backend.primary and backend.primary.up)) then
       backend.primary = server
     end
+  end
+end
+
+-- A promotion is expected only after the primary has failed a check. HAProxy keeps the state of a server without checks.
+local function pace_checks(backend, now)
+  local is_steady = backend.primary and backend.primary.passed and now % SURVEY_EVERY_MS >= SURVEY_MS
+  for _, server in pairs(backend.servers) do
+    local unchecked = is_steady and server.refused or nil
+    if unchecked and not server.unchecked then
+      server.handle:check_disable()
+    elseif server.unchecked and not unchecked then
+      server.handle:check_enable()
+    end
+    server.unchecked = unchecked
   end
 end
 
@@ -147,6 +167,7 @@ local function supervise(now)
       end
       if backend.role == "primary" then
         elect(backend)
+        pace_checks(backend, now)
       end
     end
   end
