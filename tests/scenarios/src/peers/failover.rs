@@ -7,17 +7,19 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 use comfy_table::Table;
+use muster_model::spec::Detection;
+use muster_model::view::EventView;
 use muster_testbed::Host;
 
 use super::databases::Database;
-use super::patroni::Patroni;
+use super::patroni::{Patroni, Tuning};
 use crate::clock::{now_ms, wait};
 use crate::platform::Platform;
 use crate::scenarios::backups::commands;
 use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::partial_failures::client::longest_gap;
-use crate::scenarios::partial_failures::fault::{self, Fault};
-use crate::scenarios::partial_failures::round::{self, PATIENCE};
+use crate::scenarios::partial_failures::fault::{self, Fault, OUTAGE};
+use crate::scenarios::partial_failures::round::{self, PATIENCE, UNDISTURBED};
 use crate::scenarios::partial_failures::site::{
     self, CLUSTER, ENGINES, Engine, GALERA, POSTGRES, REPLICATED, S3,
 };
@@ -26,7 +28,15 @@ use crate::writer::Writer;
 /// The engines that share a platform. All five under load would saturate two cores.
 const GROUPS: [&[Engine]; 2] = [&[POSTGRES, REPLICATED], &[GALERA, CLUSTER, S3]];
 const PLAIN: &str = "patroni";
+const PLAIN_COLUMNS: [(&str, Tuning); 2] =
+    [("patroni-example", Tuning::Example), ("patroni-fastest", Tuning::Fastest)];
 const WRITER_PORT: u16 = 9_372;
+/// The events that are printed for a round that misses a target, with their time since it began.
+const EVENTS_SHOWN: usize = 30;
+/// Targets in milliseconds: beyond the detection timeout; for a replica of PostgreSQL; after a shared outage.
+const FAILOVER_MAX: u64 = 1_500;
+const REPLICA_MAX: u64 = 500;
+const RESUME_MAX: u64 = 3_000;
 
 /// What is measured.
 #[derive(Debug, Clone, clap::Args)]
@@ -37,13 +47,47 @@ pub struct Runs {
     /// Only these faults.
     #[arg(long, value_delimiter = ',', value_enum, default_values_t = Fault::value_variants().to_vec())]
     faults: Vec<Fault>,
+    /// With `detection: lan` instead of the default.
+    #[arg(long)]
+    lan: bool,
     /// Only these columns. `patroni` is PostgreSQL without Muster.
     #[arg(value_parser = ENGINES.iter().map(|engine| engine.name).chain([PLAIN]).collect::<Vec<_>>())]
     engines: Vec<String>,
 }
 
-/// Milliseconds by fault, by whether it hit a primary, and by column. `None` means that writes did not resume.
-type Gaps = BTreeMap<(Fault, bool, &'static str), Vec<Option<u64>>>;
+/// One figure of the table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Cell {
+    fault: Fault,
+    on_primary: bool,
+    column: &'static str,
+}
+
+impl Cell {
+    /// Whether rounds are run for it. Any other cell only gets the results of those rounds.
+    fn is_required(self) -> bool {
+        let Self { fault, on_primary, column } = self;
+        match PLAIN_COLUMNS.iter().find(|(name, _)| *name == column) {
+            Some((_, Tuning::Example)) => fault == Fault::PowerLoss && on_primary,
+            Some((_, Tuning::Fastest)) => fault == Fault::PowerLoss || on_primary && fault < Fault::HostSlow,
+            None if on_primary => fault != Fault::HostSlow,
+            None => column == POSTGRES.name && fault != Fault::SharedOutage,
+        }
+    }
+
+    /// The longest gap that Muster should have, in milliseconds.
+    fn target(self, detection: Detection) -> Option<u64> {
+        let is_muster = ENGINES.iter().any(|it| it.name == self.column);
+        (is_muster && self.is_required()).then_some(match self.fault {
+            Fault::SharedOutage => RESUME_MAX,
+            _ if self.on_primary => detection.down_after().0 + FAILOVER_MAX,
+            _ => REPLICA_MAX,
+        })
+    }
+}
+
+/// The gap of each run in milliseconds. `None` means that writes did not resume.
+type Gaps = BTreeMap<Cell, Vec<Option<u64>>>;
 
 /// Prints the table, and returns the number of cells in which a run missed its target.
 ///
@@ -53,87 +97,96 @@ pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
     let is_wanted = |name: &str| runs.engines.is_empty() || runs.engines.iter().any(|it| it == name);
     let wanted =
         |group: &[Engine]| -> Vec<Engine> { group.iter().copied().filter(|it| is_wanted(it.name)).collect() };
-    let mut gaps = Gaps::new();
-    for engines in GROUPS.map(wanted).into_iter().filter(|engines| !engines.is_empty()) {
-        site::prepare(platform)?;
-        let _repository = create(platform, &engines)?;
-        for fault in &runs.faults {
-            while next_round(platform, &engines, *fault, runs.rounds, &mut gaps)? {}
+    let (mut gaps, detection) = (Gaps::new(), if runs.lan { Detection::Lan } else { Detection::default() });
+    for (engines, has_plain) in GROUPS.map(wanted).into_iter().zip([is_wanted(PLAIN), false]) {
+        let _repository = (!engines.is_empty()).then(|| create(platform, &engines, runs.lan)).transpose()?;
+        let plain = has_plain.then(|| Patroni::up(platform)).transpose()?;
+        for (fault, round) in runs.faults.iter().flat_map(|fault| (1..=runs.rounds).map(|it| (*fault, it))) {
+            while !engines.is_empty() && next_round(platform, &engines, (fault, round), detection, &mut gaps)?
+            {
+            }
+            plain.iter().try_for_each(|plain| plain_rounds(plain, fault, &mut gaps))?;
         }
+        plain.iter().try_for_each(Patroni::down)?;
         platform.testbed.down(false, false)?;
     }
-    if is_wanted(PLAIN) {
-        let plain = Patroni::up(platform)?;
-        for fault in runs.faults.iter().flat_map(|fault| std::iter::repeat_n(*fault, runs.rounds)) {
-            for on_primary in [true, false] {
-                let gap = plain_round(&plain, fault, on_primary)?;
-                println!("{fault:?}, {PLAIN}, primary: {on_primary}: {gap:?}");
-                gaps.entry((fault, on_primary, PLAIN)).or_default().push(gap);
-            }
-        }
-        plain.down()?;
-    }
-    let columns: Vec<&str> =
-        wanted(&ENGINES).iter().map(|engine| engine.name).chain(is_wanted(PLAIN).then_some(PLAIN)).collect();
-    Ok(print(&gaps, &runs.faults, &columns))
+    let plain = PLAIN_COLUMNS.into_iter().map(|(name, _)| name).filter(|_| is_wanted(PLAIN));
+    let columns: Vec<&str> = wanted(&ENGINES).iter().map(|engine| engine.name).chain(plain).collect();
+    Ok(print(&gaps, &runs.faults, &columns, detection))
 }
 
-/// Creates the services. PostgreSQL's platform has backups, in the repository that is returned.
-fn create(platform: &Platform, engines: &[Engine]) -> Result<Option<Repository>> {
-    if engines.iter().all(|engine| engine.name != POSTGRES.name) {
-        return site::create(platform, engines, "").map(|()| None);
-    }
+/// Creates the platform, with backups in the repository that is returned.
+fn create(platform: &Platform, engines: &[Engine], lan: bool) -> Result<Repository> {
+    site::prepare(platform)?;
     let repository = Repository::start(platform)?;
     repository.set_secrets(platform)?;
-    site::create(platform, engines, &repository.section(&[])?)?;
-    commands::wait_for(platform, POSTGRES.name, "last")?;
-    Ok(Some(repository))
+    let detection = if lan { "detection: lan\n" } else { "" };
+    site::create(platform, engines, &format!("{detection}{}", repository.section(&[])?))?;
+    engines.iter().try_for_each(|engine| commands::wait_for(platform, engine.name, "last").map(drop))?;
+    Ok(repository)
 }
 
-/// Hits the host that adds to the most incomplete cells. Returns false if there is none.
+/// Hits the host that adds to the most cells with fewer runs than `rounds`. Returns false if there is none.
 fn next_round(
     platform: &Platform,
     engines: &[Engine],
-    fault: Fault,
-    rounds: usize,
+    (fault, rounds): (Fault, usize),
+    detection: Detection,
     gaps: &mut Gaps,
 ) -> Result<bool> {
     let (status, hosts) = (site::settle(platform)?, platform.hosts()?);
     let cell = |engine: &Engine, host: &Host| {
-        (fault, engine.member_on(&status, host).is_ok_and(site::is_primary), engine.name)
+        let on_primary =
+            fault == Fault::SharedOutage || engine.member_on(&status, host).is_ok_and(site::is_primary);
+        Cell { fault, on_primary, column: engine.name }
     };
     let lacking = |host: &Host| -> usize {
-        engines
-            .iter()
-            .map(|engine| rounds.saturating_sub(gaps.get(&cell(engine, host)).map_or(0, Vec::len)))
-            .sum()
+        let cells = engines.iter().map(|engine| cell(engine, host)).filter(|cell| cell.is_required());
+        cells.map(|cell| rounds.saturating_sub(gaps.get(&cell).map_or(0, Vec::len))).sum()
     };
-    let has_standby = |host: &Host| {
-        POSTGRES.member_on(&status, host).is_ok_and(|it| it.role.as_deref() == Some("sync_standby"))
-    };
-    let (at, victim) = hosts
-        .iter()
-        .enumerate()
-        .max_by_key(|(_, host)| (lacking(host), has_standby(host)))
-        .context("no host")?;
+    let (at, victim) = hosts.iter().enumerate().max_by_key(|(_, host)| lacking(host)).context("no host")?;
     if lacking(victim) == 0 {
         return Ok(false);
     }
+    let begin = now_ms();
     let measured = round::run(platform, engines, fault, victim, &hosts[(at + 1) % hosts.len()])?;
+    let outage = if fault == Fault::SharedOutage { u64::try_from(OUTAGE.as_millis())? } else { 0 };
     print!("{fault:?} on {}:", victim.name());
-    for (engine, gap) in engines.iter().zip(measured) {
+    let mut is_missed = false;
+    for (engine, gap) in engines.iter().zip(measured.into_iter().map(|gap| gap.saturating_sub(outage))) {
         let role = engine.member_on(&status, victim)?.role.as_deref().unwrap_or("server");
         print!("  {} ({role}) {gap} ms", engine.name);
+        is_missed |= cell(engine, victim).target(detection).is_some_and(|target| gap > target);
         gaps.entry(cell(engine, victim)).or_default().push(Some(gap));
     }
     println!();
+    if is_missed {
+        let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "1000"])?;
+        for event in events.iter().filter(|it| it.at.0 >= begin).take(EVENTS_SHOWN) {
+            println!("  {:>6} ms  {}: {}", event.at.0 - begin, event.about, event.text);
+        }
+    }
     Ok(true)
+}
+
+/// One run of each of plain Patroni's cells for this fault.
+fn plain_rounds(plain: &Patroni, fault: Fault, gaps: &mut Gaps) -> Result<()> {
+    for (column, tuning) in PLAIN_COLUMNS {
+        let cells = [true, false].map(|on_primary| Cell { fault, on_primary, column });
+        for cell in cells.into_iter().filter(|cell| cell.is_required()) {
+            plain.tune(tuning)?;
+            let gap = plain_round(plain, fault, cell.on_primary)?;
+            println!("{fault:?}, {column}, primary: {}: {gap:?}", cell.on_primary);
+            gaps.entry(cell).or_default().push(gap);
+        }
+    }
+    Ok(())
 }
 
 /// Plain Patroni has no mesh, so that fault isolates the host. Its client has no background load.
 fn plain_round(plain: &Patroni, fault: Fault, on_primary: bool) -> Result<Option<u64>> {
     plain.wait_whole()?;
-    let at = plain.with_role(if on_primary { "leader" } else { "sync_standby" })?;
+    let at = if on_primary { plain.leader()? } else { plain.standby()? };
     let (victim, home) = (&plain.hosts()[at], &plain.hosts()[(at + 1) % 3]);
     let writer = Writer::start(home.clone(), "plain", &plain.endpoints()?, WRITER_PORT)?;
     writer.wait_steady()?;
@@ -142,7 +195,7 @@ fn plain_round(plain: &Patroni, fault: Fault, on_primary: bool) -> Result<Option
         Fault::MeshCut => plain.testbed.isolate(victim)?,
         _ => fault.inject(&plain.testbed, victim, &processes)?,
     }
-    sleep(Duration::from_secs(20));
+    sleep(UNDISTURBED);
     let gap = wait("writes", PATIENCE, || longest_gap(&writer.acknowledged()?, begin)).ok();
     writer.stop()?;
     if fault == Fault::ProcessHung {
@@ -152,26 +205,29 @@ fn plain_round(plain: &Patroni, fault: Fault, on_primary: bool) -> Result<Option
     Ok(gap)
 }
 
-fn print(gaps: &Gaps, faults: &[Fault], columns: &[&'static str]) -> usize {
+fn print(gaps: &Gaps, faults: &[Fault], columns: &[&'static str], detection: Detection) -> usize {
     let (mut table, mut missed) = (Table::new(), 0);
     table.load_style(comfy_table::presets::NOTHING);
-    table.set_header(["FAULT", "HOST OF", "TARGET"].iter().chain(columns));
+    table.set_header(["FAULT", "HOST OF"].iter().chain(columns));
     for (fault, on_primary) in faults.iter().flat_map(|fault| [(*fault, true), (*fault, false)]) {
-        let place = if on_primary { "primary" } else { "replica" };
-        let mut row = vec![format!("{fault:?}"), place.to_owned(), fault.target().as_secs().to_string()];
-        for column in columns {
-            let runs = gaps.get(&(fault, on_primary, *column)).map_or(&[][..], Vec::as_slice);
-            let longest = runs.iter().map(|gap| gap.map_or(Duration::MAX, Duration::from_millis)).max();
-            let is_missed = *column != PLAIN && longest > Some(fault.target());
+        let cells = || columns.iter().map(|column| Cell { fault, on_primary, column });
+        let mut row = vec![format!("{fault:?}"), if on_primary { "primary" } else { "replica" }.to_owned()];
+        for cell in cells() {
+            let longest = gaps.get(&cell).into_iter().flatten().map(|gap| gap.unwrap_or(u64::MAX)).max();
+            let is_missed = cell.target(detection).is_some_and(|target| longest > Some(target));
             missed += usize::from(is_missed);
-            row.push(match longest {
+            row.push(match longest.map(|gap| (gap, Duration::from_millis(gap).as_secs_f64())) {
                 None => "-".to_owned(),
-                Some(Duration::MAX) => "no recovery".to_owned(),
-                Some(gap) => format!("{:.1}{}", gap.as_secs_f64(), if is_missed { " MISSED" } else { "" }),
+                Some((u64::MAX, _)) => "no recovery".to_owned(),
+                Some((_, seconds)) => format!("{seconds:.1}{}", if is_missed { " MISSED" } else { "" }),
             });
         }
-        table.add_row(row);
+        if cells().any(|cell| gaps.contains_key(&cell)) {
+            table.add_row(row);
+        }
     }
-    println!("The longest gap in writes of all runs, in seconds:\n{table}");
+    println!(
+        "The longest gap in writes of all runs, in seconds; after a shared outage, from its end:\n{table}"
+    );
     missed
 }

@@ -1,5 +1,5 @@
-//! CPU time and memory of the agent and the coordinator on an idle platform with four engines, compared with the
-//! dockerd and containerd of the same host.
+//! CPU time and memory of the agent and the coordinator on an idle platform, compared with the dockerd and containerd of
+//! the same host.
 
 use std::fs;
 use std::thread::sleep;
@@ -11,6 +11,7 @@ use muster_testbed::Host;
 
 use crate::platform::Platform;
 use crate::scenarios::all_engines::platform::{create, example, whole};
+use crate::scenarios::install::tutorial;
 
 /// Lets the work that follows the last change end.
 const WARM_UP: Duration = Duration::from_secs(30);
@@ -46,6 +47,9 @@ pub struct Span {
     /// Seconds of the measurement.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
+    /// The tutorial's platform with its backups, instead of one with four engines.
+    #[arg(long)]
+    tutorial: bool,
 }
 
 /// What a process has used since it started.
@@ -64,7 +68,14 @@ struct Usage {
 /// # Errors
 /// The platform does not become or stay healthy, or a measured process restarts.
 pub fn idle(platform: &Platform, span: Span) -> Result<usize> {
-    let missed = create(platform, &example(platform)?).and_then(|()| measure(platform, span));
+    let missed = match span.tutorial {
+        true => tutorial::with_app(platform, |mut site| {
+            site.reader.skip_to("Back up");
+            site.back_up()?;
+            measure(site.platform, span)
+        }),
+        false => create(platform, &example(platform)?).and_then(|()| measure(platform, span)),
+    };
     platform.testbed.down(false, false)?;
     missed
 }
@@ -87,8 +98,11 @@ fn measure(platform: &Platform, span: Span) -> Result<usize> {
     let (elapsed, containers_after) = (containers_began.elapsed().as_secs_f64(), containers()?);
     whole(platform).context("the platform was not idle")?;
     println!("Percent of one core in the containers of each service, which includes serving health checks:");
+    let mut sum = 0.0;
     for ((service, before), after) in services.iter().zip(containers_before).zip(containers_after) {
-        println!("  {:<24}{:>6.2}", service.name.as_str(), (after - before) * 100.0 / elapsed);
+        let percent = (after - before) * 100.0 / elapsed;
+        println!("  {:<24}{percent:>6.2}", service.name.as_str());
+        sum += percent;
     }
     let (mut table, mut missed) = (Table::new(), 0);
     table.load_style(comfy_table::presets::NOTHING);
@@ -103,6 +117,7 @@ fn measure(platform: &Platform, span: Span) -> Result<usize> {
         let children = |at: usize| (after[at].children - before[at].children) * 100.0 / seconds;
         let both = |at: usize| own(at) + children(at);
         let (total, docker) = (both(0) + both(1), both(2) + both(3));
+        sum += total + docker;
         let (agent_mb, coordinator_mb) = (after[0].peak_mb, after[1].peak_mb);
         let misses = [total > CPU_MAX, agent_mb > AGENT_MB_MAX, coordinator_mb > COORDINATOR_MB_MAX];
         missed += misses.iter().filter(|miss| **miss).count();
@@ -114,6 +129,7 @@ fn measure(platform: &Platform, span: Span) -> Result<usize> {
         table.add_row(row);
     }
     println!("Percent of one core over {seconds:.0} s, and peak memory:\n{table}");
+    println!("All containers, daemons and Docker together: {sum:.1} % of one core");
     println!(
         "Targets: total <= {CPU_MAX} %, agent <= {AGENT_MB_MAX} MB, coordinator <= {COORDINATOR_MB_MAX} MB"
     );

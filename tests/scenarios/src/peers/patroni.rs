@@ -1,11 +1,11 @@
-//! Plain Patroni with its example configuration, plus a synchronous standby as in Muster. It uses the same images, host
+//! Plain Patroni with its example configuration, plus a synchronous standby as in Muster, or with its fastest. It uses the same images, host
 //! networking and Docker's restart policy. Clients get the addresses of all three servers.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use muster_testbed::{Host, Testbed};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::databases::Database;
 use crate::clock::{step, wait};
@@ -17,6 +17,14 @@ const LONGEST: Duration = Duration::from_secs(180);
 const CONFIG: &str = "/var/lib/muster/patroni.yml";
 /// Not a secret: the database exists only during the benchmark.
 const PASSWORD: &str = "beside";
+
+/// The timers of a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Tuning {
+    Example,
+    /// The lowest values that Patroni accepts, and quorum commit.
+    Fastest,
+}
 
 pub struct Patroni {
     pub testbed: Testbed,
@@ -117,8 +125,32 @@ postgresql:
         anyhow::bail!("no Patroni answers")
     }
 
+    /// Changes the configuration, and waits until the members have the roles that follow from it.
+    pub fn tune(&self, tuning: Tuning) -> Result<()> {
+        let (ttl, loop_wait, retry_timeout, start_timeout, mode, role) = match tuning {
+            Tuning::Example => (30, 10, 10, 300, json!(true), "sync_standby"),
+            Tuning::Fastest => (20, 1, 3, 0, json!("quorum"), "quorum_standby"),
+        };
+        let body = json!({
+            "ttl": ttl, "loop_wait": loop_wait, "retry_timeout": retry_timeout,
+            "primary_start_timeout": start_timeout, "synchronous_mode": mode,
+        });
+        self.wait_whole()?;
+        let leader = &self.hosts[self.leader()?];
+        exec(
+            leader,
+            &["curl", "-fsS", "-m", "10", "-XPATCH", "-d", &body.to_string(), "localhost:8008/config"],
+        )?;
+        wait(role, LONGEST, || self.with_role(role)).map(drop)
+    }
+
+    /// The index of a host whose member commits wait for.
+    pub fn standby(&self) -> Result<usize> {
+        self.with_role("sync_standby").or_else(|_| self.with_role("quorum_standby"))
+    }
+
     /// The index of the host whose member has this role.
-    pub fn with_role(&self, role: &str) -> Result<usize> {
+    fn with_role(&self, role: &str) -> Result<usize> {
         let members = self.members()?;
         let found = members.iter().find(|member| member["role"] == role).context("no such member")?;
         let address = found["host"].as_str().unwrap_or_default();
@@ -160,8 +192,8 @@ impl Database for Patroni {
         wait("all members of Patroni", LONGEST, || {
             let members = self.members()?;
             let is = |key: &str, word: &str| members.iter().filter(|member| member[key] == word).count();
-            let good =
-                is("role", "leader") == 1 && is("role", "sync_standby") >= 1 && is("state", "streaming") == 2;
+            let standbys = is("role", "sync_standby") + is("role", "quorum_standby");
+            let good = is("role", "leader") == 1 && standbys >= 1 && is("state", "streaming") == 2;
             ensure!(good, "{members:?}");
             Ok(())
         })

@@ -1,5 +1,6 @@
-//! The faults of one host, injected from outside of Muster.
+//! The faults of the failover benchmark, injected from outside of Muster.
 
+use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -14,29 +15,27 @@ pub enum Fault {
     ProcessHung,
     DiskStalled,
     DiskFailing,
+    /// For ten seconds, the host runs only a fifth of each second.
+    HostSlow,
+    /// All hosts lose the network for [`OUTAGE`].
+    SharedOutage,
 }
 
-impl Fault {
-    /// The target for the longest gap in writes.
-    pub const fn target(self) -> Duration {
-        Duration::from_secs(match self {
-            Self::PowerLoss => 7,
-            Self::MeshCut => 10,
-            Self::ProcessHung | Self::DiskStalled | Self::DiskFailing => 20,
-        })
-    }
+/// Longer than the detection timeout, and than Patroni's retries.
+pub const OUTAGE: Duration = Duration::from_secs(20);
 
+impl Fault {
     /// The condition that the status must show for the host.
     pub const fn condition(self) -> Option<&'static str> {
         match self {
-            Self::PowerLoss | Self::ProcessHung => None,
+            Self::PowerLoss | Self::ProcessHung | Self::HostSlow | Self::SharedOutage => None,
             Self::MeshCut => Some("mesh-unreachable"),
             Self::DiskStalled => Some("disk-stalled"),
             Self::DiskFailing => Some("disk-failing"),
         }
     }
 
-    /// `processes` are those that hang.
+    /// `processes` are those that hang. A slow period and a shared outage have ended when this returns.
     pub fn inject(self, testbed: &Testbed, host: &Host, processes: &[String]) -> Result<()> {
         match self {
             Self::PowerLoss => host.kill(),
@@ -51,6 +50,18 @@ impl Fault {
             }
             Self::DiskStalled => host.stall_disk(true),
             Self::DiskFailing => host.fail_disk(),
+            Self::HostSlow => (0..10).try_for_each(|_| {
+                host.pause()?;
+                sleep(Duration::from_millis(800));
+                host.resume()?;
+                sleep(Duration::from_millis(200));
+                Ok(())
+            }),
+            Self::SharedOutage => {
+                testbed.hosts()?.iter().try_for_each(|host| testbed.isolate(host))?;
+                sleep(OUTAGE);
+                testbed.heal()
+            }
         }
     }
 
@@ -59,7 +70,7 @@ impl Fault {
         match self {
             Self::PowerLoss => host.start(),
             Self::MeshCut => testbed.heal(),
-            Self::ProcessHung => Ok(()),
+            Self::ProcessHung | Self::HostSlow | Self::SharedOutage => Ok(()),
             Self::DiskStalled => host.stall_disk(false),
             // A file system whose journal was aborted must be mounted again.
             Self::DiskFailing => host.kill().and_then(|()| host.start()),

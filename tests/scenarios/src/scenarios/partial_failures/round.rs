@@ -14,12 +14,15 @@ use crate::clock::{now_ms, wait};
 use crate::platform::Platform;
 use crate::scenarios::hosts::partial_faults::condition;
 use crate::scenarios::network::audiences::container;
-use crate::scenarios::postgres::fenced::FENCEABLE_AFTER;
 
 /// Bytes per second that each service gets besides the measured writes.
 pub const LOAD: u32 = 256 << 10;
-/// The time after a fault's target in which writes must resume at all.
-pub const PATIENCE: Duration = Duration::from_secs(40);
+/// The time for which writes must be steady before and after a fault.
+const STEADY: Duration = Duration::from_secs(4);
+/// The time after a fault in which nothing is polled, because that would take CPU time from the failover.
+pub const UNDISTURBED: Duration = Duration::from_secs(11);
+/// The time after that in which writes must resume at all.
+pub const PATIENCE: Duration = Duration::from_secs(50);
 /// The time in which the status must follow what clients see.
 const STATUS_DELAY: Duration = Duration::from_secs(15);
 
@@ -39,7 +42,7 @@ pub fn run(
     for engine in engines {
         clients.push(Client::start(platform, *engine, home, Some(LOAD))?);
     }
-    sleep(FENCEABLE_AFTER);
+    sleep(STEADY);
     for client in &clients {
         wait(client.engine.name, PATIENCE, || longest_gap(&client.acknowledged()?, 0))?;
     }
@@ -81,8 +84,7 @@ fn observe(
     victim: &Host,
     begin: u64,
 ) -> Result<Vec<u64>> {
-    // Polling would take CPU time from the failover.
-    sleep(fault.target().max(Duration::from_secs(12)));
+    sleep(UNDISTURBED);
     let gaps = wait("writes during the fault", PATIENCE, || {
         sleep(Duration::from_millis(500));
         clients.iter().map(|it| longest_gap(&it.acknowledged()?, begin).context(it.engine.name)).collect()

@@ -83,7 +83,7 @@ const ONE_NOTE: &str = "My notes\nfirst note\n";
 const TWO_NOTES: &str = "My notes\nfirst note\nsecond note\n";
 
 /// Follows the tutorial until the app serves.
-pub fn with_app(platform: &Platform, then: fn(Site<'_>) -> Result<Value>) -> Result<Value> {
+pub fn with_app<T>(platform: &Platform, then: impl FnOnce(Site<'_>) -> Result<T>) -> Result<T> {
     let testbed = seeded_testbed(platform)?;
     let booted = step("three empty hosts", || testbed.up(3))?;
     let hosts = [0, 1, 2].map(|index| booted[index].address());
