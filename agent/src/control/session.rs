@@ -348,6 +348,10 @@ impl Outbound {
                     sequence += 1;
                     Some(self.beat(sequence))
                 }
+                () = self.shared.disk_changed.notified() => {
+                    sequence += 1;
+                    Some(self.beat(sequence))
+                }
                 () = tokio::time::sleep_until(due) => {
                     let mut report = self.shared.report();
                     // A host that loses power does not report that its members stopped, so a drill must not either.

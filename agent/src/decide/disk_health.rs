@@ -3,12 +3,13 @@
 use muster_model::observed::{Condition, Impairment};
 use muster_model::time::Millis;
 
-/// The time in which a test write must complete, and the interval of the observations.
-pub const STEP: Millis = Millis::seconds(1);
+/// The interval of the test writes, and of the observations of one that waits. Every detection timeout is a multiple of it.
+pub const STEP: Millis = Millis(500);
 /// A device that completes this much in a step is busy, and the step counts for a tenth.
-const BUSY: Work = Work { requests: 10, bytes: 2 << 20 };
-/// Heartbeats report a fault from this duration on, and operators see it from the second one on.
-const REPORTED_AFTER: Millis = Millis::seconds(2);
+const BUSY: Work = Work { requests: 5, bytes: 1 << 20 };
+/// A test write that takes this long is slow, and heartbeats report a fault from this duration on.
+const REPORTED_AFTER: Millis = Millis::seconds(1);
+/// Operators see a fault from this duration on.
 const SHOWN_AFTER: Millis = Millis::seconds(5);
 
 /// The reads and writes that a device has completed.
@@ -41,7 +42,7 @@ impl DiskHealth {
     /// Records that the test write completed. That ends a fault, unless the write was slow on a device that was mostly idle.
     pub fn completed(&mut self) {
         let (all, busy) = std::mem::take(&mut self.steps);
-        if 2 * busy >= all {
+        if u64::from(all) * STEP.0 < REPORTED_AFTER.0 || 2 * busy >= all {
             *self = Self::default();
         }
     }
@@ -76,16 +77,18 @@ mod tests {
     fn a_device_that_completes_other_requests_is_busy_rather_than_stalled() {
         let work = |requests, bytes| Some(Work { requests, bytes });
         // Each test write takes three seconds, for ten minutes.
-        let fault = |work| {
+        let fault_after = |steps, work| {
             let mut health = DiskHealth::default();
             for _ in 0..200 {
-                (0..3).for_each(|_| health.waited(work));
+                (0..steps).for_each(|_| health.waited(work));
                 health.completed();
             }
             health.fault()
         };
-        assert_eq!(fault(work(5, 50 << 20)), None, "large writes");
-        assert_eq!(fault(work(100, 800 << 10)), None, "a quota that random reads use up");
+        let fault = |work| fault_after(6, work);
+        assert_eq!(fault_after(1, work(0, 0)), None, "each write takes less than a second");
+        assert_eq!(fault(work(2, 25 << 20)), None, "large writes");
+        assert_eq!(fault(work(50, 400 << 10)), None, "a quota that random reads use up");
         assert_eq!(fault(None), None, "no statistics");
         assert_eq!(fault(work(1, 4_096)), Some((Impairment::DiskStalled, Millis::seconds(600))));
     }
@@ -93,7 +96,7 @@ mod tests {
     #[test]
     fn a_write_that_never_completes_is_a_stall_beside_any_load() {
         let mut health = DiskHealth::default();
-        (0..80).for_each(|_| health.waited(Some(BUSY)));
+        (0..160).for_each(|_| health.waited(Some(BUSY)));
         assert_eq!(health.fault(), Some((Impairment::DiskStalled, Millis::seconds(8))));
         health.failed("Read-only file system".to_owned());
         assert_eq!(health.condition().unwrap().code, "disk-failing");

@@ -44,9 +44,9 @@ impl Requests {
         self.0.entry(host.clone()).and_modify(another).or_insert(first);
     }
 
-    /// Records a response to any request.
-    pub fn answered(&mut self, host: &HostId) {
-        self.0.remove(host);
+    /// Records a response to any request, and returns the silence that it ends.
+    pub fn answered(&mut self, host: &HostId) -> Millis {
+        self.0.remove(host).map_or(Millis(0), |it| it.span)
     }
 
     /// Forgets the hosts that have left the mesh.

@@ -7,8 +7,10 @@ use muster_model::time::{Millis, Timestamp};
 
 use crate::container::activity::Activity;
 
-/// The interval of the examinations. Only they count, so a pause of the whole host does not.
-pub const STEP: Millis = Millis::seconds(1);
+/// The interval of the examinations.
+const STEP: Millis = Millis::seconds(1);
+/// The most that one examination counts for, so that a pause of the whole host does not. It is below every limit.
+const COUNTED_MAX: Millis = Millis::seconds(2);
 /// A container that used and waited for less CPU time in a step is idle: it only serves its health checks.
 const IDLE_BELOW: Duration = Duration::from_millis(100);
 /// A step in which it waited longer for a CPU counts for a tenth, because a restart would add to the load.
@@ -20,6 +22,10 @@ const DOUBLINGS_MAX: u32 = 5;
 /// One examination of a member whose probe fails.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Examination {
+    /// When it started.
+    pub started: Timestamp,
+    /// The first sign of the fault: an unanswered probe, or a suspended process.
+    pub first_sign: Timestamp,
     /// Its processes.
     pub activity: Activity,
     /// Its server neither responded to nor closed an empty connection.
@@ -40,7 +46,9 @@ pub enum Verdict {
 struct Run {
     started: Timestamp,
     was_responsive: bool,
-    last: Option<Activity>,
+    /// The last examination, and when it ended.
+    last: Option<(Activity, Timestamp)>,
+    due: Timestamp,
     hung_ms: u64,
     unready_ms: u64,
 }
@@ -73,21 +81,30 @@ impl Watch {
         self.run.was_responsive
     }
 
-    /// Records an examination.
+    /// When the next examination should start.
+    #[must_use]
+    pub const fn due(&self) -> Timestamp {
+        self.run.due
+    }
+
+    /// Records an examination that ended `now`.
     pub fn examined(&mut self, limits: &Watchdog, found: Examination, now: Timestamp) -> Option<Verdict> {
         let (run, activity) = (&mut self.run, found.activity);
-        let last = run.last.replace(activity).unwrap_or(activity);
+        let (last, since) = run.last.replace((activity, now)).unwrap_or((activity, found.first_sign));
+        let counted = now.since(since).min(COUNTED_MAX).0;
         // The sums fall when a thread exits, which is activity too.
         let queued = activity.queued.abs_diff(last.queued);
         let is_idle = !activity.is_active && activity.ran.abs_diff(last.ran) + queued < IDLE_BELOW;
-        run.hung_ms = match (activity.is_suspended, run.was_responsive && found.ignores_connections) {
+        // A rate limit suspends a process too, but lets it run in between.
+        let stays_suspended = activity.is_suspended && activity.suspended_ran == last.suspended_ran;
+        run.hung_ms = match (stays_suspended, run.was_responsive && found.ignores_connections) {
             (false, false) => 0,
-            (false, true) if !is_idle => run.hung_ms.saturating_sub(STEP.0),
-            _ => run.hung_ms + STEP.0,
+            (false, true) if !is_idle => run.hung_ms.saturating_sub(counted),
+            _ => run.hung_ms + counted,
         };
         run.unready_ms = match run.was_responsive && limits.unready.is_some() {
-            true if queued > STARVED_ABOVE => run.unready_ms + STEP.0 / 10,
-            true => run.unready_ms + STEP.0,
+            true if queued > STARVED_ABOVE => run.unready_ms + counted / 10,
+            true => run.unready_ms + counted,
             false => 0,
         };
         if now >= self.backs_off_until {
@@ -95,8 +112,13 @@ impl Watch {
         }
         let hung = limits.hung.map(|it| (Verdict::Hung, run.hung_ms, it.after_ms));
         let unready = limits.unready.as_ref().map(|it| (Verdict::Unready, run.unready_ms, it.after_ms));
-        let (verdict, lasted, _) =
-            hung.into_iter().chain(unready).find(|(_, lasted, limit)| *lasted >> self.doublings > *limit)?;
+        let left = |(_, lasted, limit): &(Verdict, u64, u64)| {
+            limit.saturating_mul(1 << self.doublings).saturating_sub(*lasted)
+        };
+        // The last examination ends at the limit.
+        let wait = hung.as_ref().map(left).filter(|left| (1..STEP.0).contains(left)).unwrap_or(STEP.0);
+        run.due = found.started.after(Millis(wait));
+        let (verdict, lasted, _) = hung.into_iter().chain(unready).find(|it| left(it) == 0)?;
         (run.hung_ms, run.unready_ms) = (0, 0);
         self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
         self.backs_off_until = now.after(Millis(lasted * REPEATED_WITHIN));
@@ -133,9 +155,12 @@ mod tests {
         ignores_connections: bool,
     ) -> Option<u32> {
         (1..300).find(|second| {
-            let activity = Activity { ran: each.ran * *second, queued: each.queued * *second, ..each };
-            let now = Timestamp(u64::from(*second) * 1_000);
-            watch.examined(limits, Examination { activity, ignores_connections }, now).is_some()
+            let [ran, suspended_ran, queued] =
+                [each.ran, each.suspended_ran, each.queued].map(|time| time * *second);
+            let (activity, now) =
+                (Activity { ran, suspended_ran, queued, ..each }, Timestamp(u64::from(*second) * 1_000));
+            let found = Examination { started: now, first_sign: now, activity, ignores_connections };
+            watch.examined(limits, found, now).is_some()
         })
     }
 
@@ -149,6 +174,7 @@ mod tests {
                 false,
                 Some(6),
             ),
+            ("rate-limited", Activity { is_suspended: true, suspended_ran: much, ..idle }, false, None),
             ("deadlocked", idle, true, Some(6)),
             ("waiting for a lock or a standby", idle, false, None),
             ("running a long command", Activity { ran: much, ..idle }, true, None),
@@ -156,6 +182,21 @@ mod tests {
             ("waiting for the disk", Activity { is_active: true, ..idle }, true, None),
         ] {
             assert_eq!(restart(&mut responsive(), &server(), activity, ignores), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_hang_counts_from_its_first_sign_but_a_pause_of_the_host_does_not() {
+        for (first_examination, took, kill) in [(700, 0, 5_000), (700, 800, 5_000), (60_000, 0, 63_000)] {
+            let (mut watch, mut started) = (responsive(), Timestamp(first_examination));
+            let killed = (0..10).find_map(|_| {
+                let now = started.after(Millis(took));
+                let found = Examination { started, ignores_connections: true, ..Examination::default() };
+                let verdict = watch.examined(&server(), found, now);
+                started = watch.due();
+                verdict.map(|_| now.0)
+            });
+            assert_eq!(killed, Some(kill), "{first_examination}, {took}");
         }
     }
 

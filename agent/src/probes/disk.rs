@@ -1,4 +1,4 @@
-//! Writes to the disk every second, and publishes the result for the heartbeats.
+//! Writes to the disk twice a second, and publishes the result for the heartbeats.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -70,8 +70,12 @@ async fn check(shared: &Shared, devices: &[PathBuf]) {
 
 fn record(shared: &Shared, change: impl FnOnce(&mut DiskHealth)) {
     let mut state = shared.state();
+    let before = state.disk.fault();
     change(&mut state.disk);
-    let condition = state.disk.condition();
+    let (fault, condition) = (state.disk.fault(), state.disk.condition());
     drop(state);
+    if fault != before {
+        shared.disk_changed.notify_one();
+    }
     shared.say("write-check", condition.into_iter().collect());
 }

@@ -141,6 +141,9 @@ fn on_grid(origin: Instant, at: Instant, step: Duration) -> Instant {
 
 async fn run_check(shared: &Arc<Shared>, due: Due, origin: Instant, started: Instant) -> (Key, Instant) {
     let target = shared.target(due.key.0);
+    if let (member, Some(name)) = &due.key {
+        shared.state().unanswered.entry((*member, name.clone())).or_insert_with(|| shared.clock.now());
+    }
     let mut session = due.session.lock().await.take();
     let mut answer = request::ask_again(shared.runtime.as_ref(), &target, &due.probe, &mut session).await;
     // A freeze for a standby copy recurs at a fixed interval, so it could fail the same check every time.
@@ -217,6 +220,7 @@ pub(super) async fn keep(shared: &Shared, member: MemberId, name: &str, answer: 
         let worked = state.probes.get(&key).is_some_and(|old| old.answer.ok);
         if result.answer.ok {
             state.missed.remove(&key);
+            state.unanswered.remove(&key);
         } else if worked && state.missed.insert(key.clone()) {
             // A single failure is ignored. A container exit is reported separately, without this delay.
             return;

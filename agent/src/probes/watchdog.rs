@@ -16,31 +16,36 @@ use muster_runtime::simulated;
 use muster_runtime::tasks::{OnError, TaskGroup};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{sleep, timeout};
 
-use crate::container::activity::Activity;
+use crate::container::activity::{Activity, Programs};
 use crate::container::freezer;
 use crate::container::status::{ContainerPhase, ContainerStatus};
-use crate::decide::watchdog::{Examination, STEP, Verdict, Watch};
+use crate::decide::watchdog::{Examination, Verdict, Watch};
 use crate::shared::Shared;
 
 const RESPOND_WITHIN: Duration = Duration::from_millis(800);
+/// The interval at which probes and processes are checked for the first sign of a fault.
+const TICK: Millis = Millis(250);
+/// A server is examined when a probe has had no response for this long, without waiting for its timeout.
+const OVERDUE: Millis = Millis(500);
 /// How long the host's condition mentions a restart. The event remains.
 const SHOWN_FOR: Millis = Millis::seconds(30);
 
 #[derive(Default)]
 struct Watched {
     watch: Watch,
-    /// The start time and the first process of its container.
-    process: Option<(Timestamp, u32)>,
+    /// Those of a server. They are listed again after each failure of its probes.
+    programs: Option<Programs>,
+    suspended_since: Option<Timestamp>,
     restart: Option<(Timestamp, Condition)>,
 }
 
-/// A member with a failing probe.
-struct Suspect {
+/// A running member that needs attention.
+struct Visit {
     container: ContainerStatus,
-    started: Timestamp,
-    limits: Watchdog,
+    /// Its limits and the first sign of its fault. Without a fault, its programs are listed.
+    suspicion: Option<(Watchdog, Timestamp)>,
 }
 
 /// Runs until the group is cancelled.
@@ -53,63 +58,84 @@ pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible
 }
 
 async fn watch(shared: &Arc<Shared>, group: &TaskGroup) {
-    let (mut members, mut ticks) = (BTreeMap::new(), interval(Duration::from_millis(STEP.0)));
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut members = BTreeMap::<MemberId, Watched>::new();
     loop {
-        ticks.tick().await;
-        let mut suspects = suspects(shared, &mut members);
-        let due = members.iter_mut().filter_map(|(id, member)| Some((member, suspects.remove(id)?)));
-        let examinations: Vec<_> =
-            due.map(|(member, suspect)| examine(shared, group, member, suspect)).collect();
-        join_all(examinations).await;
+        let now = shared.clock.now();
+        for member in members.values_mut() {
+            let is_suspended = member.programs.as_ref().is_some_and(Programs::any_suspended);
+            member.suspended_since = is_suspended.then(|| member.suspended_since.unwrap_or(now));
+        }
+        let mut visits = visits(shared, &mut members, now);
+        let due = members.iter_mut().filter_map(|(id, member)| Some((member, visits.remove(id)?)));
+        let visits: Vec<_> = due.map(|(member, it)| visit(shared, group, member, it)).collect();
+        join_all(visits).await;
         let restarts = members.values().filter_map(|member| member.restart.as_ref());
-        let recent = restarts.filter(|(at, _)| shared.clock.now().since(*at) < SHOWN_FOR);
+        let recent = restarts.filter(|(at, _)| now.since(*at) < SHOWN_FOR);
         shared.say("watchdog", recent.map(|(_, condition)| condition.clone()).collect());
+        let examinations = members.values().map(|member| member.watch.due()).filter(|due| *due > now);
+        let next = examinations.fold(now.after(TICK), Timestamp::min);
+        sleep(Duration::from_millis(next.since(shared.clock.now()).min(TICK).0)).await;
     }
 }
 
-fn suspects(shared: &Shared, members: &mut BTreeMap<MemberId, Watched>) -> BTreeMap<MemberId, Suspect> {
+fn visits(
+    shared: &Shared,
+    members: &mut BTreeMap<MemberId, Watched>,
+    now: Timestamp,
+) -> BTreeMap<MemberId, Visit> {
     let (is_connected, state) = (shared.is_connected(), shared.state());
     members.retain(|id, _| state.host.member(*id).is_some());
     // A restart does not help against a drill's fault or a faulty disk.
     let is_host_sound = state.host.ledger.faults.is_empty() && state.disk.fault().is_none();
-    let mut suspects = BTreeMap::new();
+    let mut visits = BTreeMap::new();
     for container in &state.seen {
         let id = container.member;
         let limits = state.host.member(id).and_then(|member| member.watchdog.as_ref());
         let (Some(limits), ContainerPhase::Running { since }) = (limits, &container.state) else { continue };
-        let watch = &mut members.entry(id).or_default().watch;
-        watch.follow(*since);
-        let passes = limits.probes.iter().all(|(name, expected)| {
-            let key = (id, name.clone());
+        let (member, is_server) = (members.entry(id).or_default(), limits.hung.is_some());
+        member.watch.follow(*since);
+        let keys = || limits.probes.iter().map(|(name, expected)| ((id, name.clone()), expected));
+        let passes = keys().all(|(key, expected)| {
             !state.missed.contains(&key)
                 && state.probes.get(&key).is_some_and(|result| expected.holds(&result.answer))
         });
+        if !passes && member.suspended_since.is_none() {
+            member.programs = None;
+        }
+        let unanswered = keys().filter_map(|(key, _)| state.unanswered.get(&key).copied()).min();
+        let is_overdue = is_server && unanswered.is_some_and(|since| now.since(since) >= OVERDUE);
         let is_stopping =
             state.host.busy.contains(&id) && !state.host.memory.get(&id).is_some_and(|it| it.untouched);
-        if passes {
-            watch.responsive();
-        } else if is_host_sound && !is_stopping && (watch.was_responsive() || limits.hung.is_some()) {
+        let visit = |suspicion| Visit { container: container.clone(), suspicion };
+        if passes && !is_overdue {
+            member.watch.responsive();
+            visits.extend((is_server && member.programs.is_none()).then(|| (id, visit(None))));
+        } else if is_host_sound
+            && !is_stopping
+            && (member.watch.was_responsive() || is_server)
+            && member.watch.due() <= now
+        {
             let limits =
                 Watchdog { unready: limits.unready.clone().filter(|_| is_connected), ..limits.clone() };
-            suspects.insert(id, Suspect { container: container.clone(), started: *since, limits });
+            let first_sign = unanswered.into_iter().chain(member.suspended_since).fold(now, Timestamp::min);
+            visits.insert(id, visit(Some((limits, first_sign))));
         }
     }
     drop(state);
-    suspects
+    visits
 }
 
-async fn examine(
-    shared: &Arc<Shared>,
-    group: &TaskGroup,
-    member: &mut Watched,
-    suspect: Suspect,
-) -> Option<()> {
-    let Suspect { container, started, limits } = suspect;
-    if member.process.is_none_or(|(known, _)| known != started) {
-        member.process = Some((started, shared.runtime.first_process(&container.id).await.ok()?));
+async fn visit(shared: &Arc<Shared>, group: &TaskGroup, member: &mut Watched, visit: Visit) -> Option<()> {
+    let (Visit { container, suspicion }, started) = (visit, shared.clock.now());
+    if suspicion.is_none() {
+        // It stays empty if Docker does not respond.
+        member.programs = Some(Programs::default());
     }
-    let (_, process) = member.process?;
+    let process = shared.first_process(&container).await.ok()?;
+    let Some((limits, first_sign)) = suspicion else {
+        member.programs = Some(simulated::blocking(move || Programs::of(process)).await.ok()?);
+        return Some(());
+    };
     let mut activity = simulated::blocking(move || Activity::of(process)).await.ok()?;
     activity.is_suspended |= freezer::is_frozen(process);
     let ignores_connections =
@@ -117,12 +143,12 @@ async fn examine(
             Some(hung) => ignores_connection(shared.target(container.member).at(None, hung.port).ok()?).await,
             None => false,
         };
-    let now = shared.clock.now();
-    let (why, stop) =
-        match member.watch.examined(&limits, Examination { activity, ignores_connections }, now)? {
-            Verdict::Hung => ("it was hung", None),
-            Verdict::Unready => ("its health check kept failing", limits.unready.map(|it| it.stop)),
-        };
+    let (now, found) =
+        (shared.clock.now(), Examination { started, first_sign, activity, ignores_connections });
+    let (why, stop) = match member.watch.examined(&limits, found, now)? {
+        Verdict::Hung => ("it was hung", None),
+        Verdict::Unready => ("its health check kept failing", limits.unready.map(|it| it.stop)),
+    };
     tracing::warn!(member = %container.member, why, ?activity, "restarting");
     let text = format!("restarted {} because {why}", container.slot);
     member.restart = Some((now, Condition { code: "watchdog-restart".to_owned(), text }));

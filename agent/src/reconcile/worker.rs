@@ -433,6 +433,8 @@ fn decide(
     let running: BTreeSet<MemberId> = seen.iter().filter(|c| c.running()).map(|c| c.member).collect();
     state.probes.retain(|(member, _), _| running.contains(member));
     state.missed.retain(|(member, _)| running.contains(member));
+    state.unanswered.retain(|(member, _), _| running.contains(member));
+    state.processes.retain(|member, _| running.contains(member));
     state.exchanged.retain(|member, _| running.contains(member));
     state.gates = gates;
     state.steps.clone_from(&steps);

@@ -35,9 +35,9 @@ use tokio::sync::{Notify, watch};
 use crate::container::launcher;
 use crate::container::options::Sources;
 use crate::container::profile::Places;
-use crate::container::runtime::ContainerRuntime;
+use crate::container::runtime::{ContainerRuntime, EngineError};
 use crate::container::secrets::SecretMap;
-use crate::container::status::ContainerStatus;
+use crate::container::status::{ContainerPhase, ContainerStatus};
 use crate::decide::diff::{Facts, Gates, Step};
 use crate::decide::disk_health::DiskHealth;
 use crate::decide::disk_stamp::Verification;
@@ -120,6 +120,10 @@ pub struct State {
     pub probes: BTreeMap<(MemberId, String), ProbeResult>,
     /// Probes that have failed once since a success. Their last successful result is still reported.
     pub missed: BTreeSet<(MemberId, String)>,
+    /// For each probe that runs or has failed, the start of its first request since a success.
+    pub unanswered: BTreeMap<(MemberId, String), Timestamp>,
+    /// The first process of running members, with the start of the run that it belongs to.
+    pub processes: BTreeMap<MemberId, (ContainerPhase, u32)>,
     /// The conditions of running members whose system id differs from the one recorded for their data.
     pub exchanged: BTreeMap<MemberId, Condition>,
     pub secrets: Arc<SecretMap>,
@@ -189,6 +193,8 @@ pub struct Shared {
     pub logs: LogProgress,
     /// The spans of this agent.
     pub traces: Recorder,
+    /// Notified when the leader must learn of a change of the disk's fault before the next regular heartbeat.
+    pub disk_changed: Notify,
     /// Notified when the report may have changed.
     pub changed: Notify,
     /// Whether the firewall rejects connections to a stopped member that releases its role.
@@ -292,6 +298,8 @@ impl Shared {
             steps: Vec::new(),
             probes: BTreeMap::new(),
             missed: BTreeSet::new(),
+            unanswered: BTreeMap::new(),
+            processes: BTreeMap::new(),
             exchanged: BTreeMap::new(),
             secrets: Arc::new(secret_store.load()?),
             conditions: found.map(|found| ("adoption", vec![found])).into_iter().collect(),
@@ -323,6 +331,7 @@ impl Shared {
             wake: Notify::new(),
             network_wake: Notify::new(),
             down_wake: Notify::new(),
+            disk_changed: Notify::new(),
             peers: Peers::default(),
             fault_wake: Notify::new(),
             start_wake: Notify::new(),
@@ -362,6 +371,20 @@ impl Shared {
     /// Records that the leader has acknowledged a heartbeat.
     pub fn acknowledged(&self) {
         self.acknowledged.store(self.clock.now().0, Ordering::Relaxed);
+    }
+
+    /// The first process of a running container. Docker is asked only once for each run, because a failover needs all at once.
+    ///
+    /// # Errors
+    /// Docker does not respond, or the container has stopped.
+    pub async fn first_process(&self, container: &ContainerStatus) -> Result<u32, EngineError> {
+        let known = self.state().processes.get(&container.member).cloned();
+        if let Some((_, process)) = known.filter(|(run, _)| *run == container.state) {
+            return Ok(process);
+        }
+        let process = self.runtime.first_process(&container.id).await?;
+        self.state().processes.insert(container.member, (container.state.clone(), process));
+        Ok(process)
     }
 
     /// Whether the leader has acknowledged a recent heartbeat.

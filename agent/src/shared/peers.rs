@@ -1,9 +1,6 @@
 //! The results of pinging the other hosts.
 
-use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
-
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 
 use crate::decide::silence::{self, Silences};
 
@@ -12,8 +9,6 @@ use crate::decide::silence::{self, Silences};
 pub struct Peers {
     /// The hosts that do not respond to ping. Receivers are woken only if the leader must learn of it immediately.
     pub silences: watch::Sender<Silences>,
-    /// Addresses that are rejected, and whose connections have been closed since. Locked while that is being done.
-    pub(crate) closed: Mutex<BTreeSet<Ipv4Addr>>,
 }
 
 impl Peers {

@@ -111,6 +111,17 @@ class Roles(fakes.MemberTest):
             self.peers = {"b": {"name": "b"}, "c": fakes.peer(**third)}
             self.assertEqual(endpoints.post(self.state, f"/gone/{NODE_B}", "127.0.0.2").code, code, third)
 
+    def test_a_fenced_member_is_evicted_only_if_it_refuses_connections_and_the_others_can_clear_that(self):
+        self.configure(peers={"a": "127.0.0.1", "b": "127.0.0.2", "c": "127.0.0.3"})
+        self.poll("b")
+        connect, third = self.patch("socket.create_connection"), {"c": fakes.peer(clears_bans=True)}
+        for error, peers, address, code in ((None, third, "127.0.0.2", 503), (TimeoutError, third, "127.0.0.2", 503),
+                                            (ConnectionRefusedError, {}, "127.0.0.2", 503), (ConnectionRefusedError, third, "127.0.0.1", 503),
+                                            (ConnectionRefusedError, third, "127.0.0.2", 200)):
+            connect.side_effect, self.peers = error, peers
+            self.assertEqual(endpoints.post(self.state, f"/fenced/{address}", "127.0.0.9").code, code, (error, peers, address))
+        self.assertEqual(len(self.db.ran("evs.evict=")), 1)
+
     def test_every_promotion_converges_the_accounts_once(self):
         check, converge = maintenance.WriteCheck(self.state), self.patch("muster_mariadb.accounts.converge")
         for writer in "aaba":

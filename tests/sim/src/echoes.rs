@@ -16,7 +16,7 @@ use crate::rng::Rng;
 /// The requests to each peer in one step.
 const REQUESTS: u32 = 2;
 /// An agent reports a stalled disk after this many milliseconds.
-const STALL_REPORTED: u64 = 2_000;
+const STALL_REPORTED: u64 = 1_000;
 
 /// What one run of an agent has measured with the agent's own code.
 #[derive(Debug)]

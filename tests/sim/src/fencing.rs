@@ -192,7 +192,7 @@ impl Run {
         let (primary @ Some((_, at)), _) = self.roles() else { return Ok(()) };
         let (now, is_shared) =
             (self.world.now, self.world.rng.chance(500) && self.world.hosts.iter().all(|host| host.fencing));
-        let span = if is_shared { 30_000 } else { self.world.rng.between(TICK, self.preset + 2_000) };
+        let span = if is_shared { 30_000 } else { self.world.rng.between(TICK, self.preset - TICK) };
         for (_, host) in
             self.world.hosts.iter_mut().enumerate().filter(|(other, _)| is_shared || *other == at)
         {

@@ -31,19 +31,16 @@ pub async fn close_in_members(shared: &Shared, targets: &BTreeSet<Ipv4Addr>) {
         let state = shared.state();
         let running = state.seen.iter().filter(|seen| seen.running());
         let linked = |member| state.host.member(member).is_some_and(|plan| !plan.links.addresses.is_empty());
-        running
-            .filter(|seen| linked(seen.member))
-            .map(|seen| (seen.id.clone(), seen.addresses.clone()))
-            .collect()
+        running.filter(|seen| linked(seen.member)).cloned().collect()
     };
     if containers.is_empty() {
         return;
     }
-    let lookups = containers.iter().map(|(id, _)| shared.runtime.first_process(id));
+    let lookups = containers.iter().map(|container| shared.first_process(container));
     let mut processes = BTreeMap::new();
-    for ((_, addresses), process) in containers.iter().zip(futures::future::join_all(lookups).await) {
+    for (container, process) in containers.iter().zip(futures::future::join_all(lookups).await) {
         if let Ok(process) = process {
-            processes.extend(addresses.values().map(|address| (*address, process)));
+            processes.extend(container.addresses.values().map(|address| (*address, process)));
         }
     }
     if let Err(error) = close(targets, &processes).await {

@@ -2,6 +2,7 @@
 //! and unreachable from here are rejected and closed, so that clients do not wait for it. Promotes nothing.
 
 pub(crate) mod echo;
+mod stalled;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -37,13 +38,10 @@ const RENEW_EVERY: Duration = Duration::from_secs(10);
 ///
 /// A failure is only logged: the firewall passes no packet of a connection that remains, and resets it when it is used.
 pub async fn close_connections(shared: &Shared, addresses: &[Ipv4Addr]) {
-    let remaining = async {
-        // The addresses of a lost host were rejected a moment ago, and no connection can have been opened since.
-        let closed = shared.peers.closed.lock().await.clone();
-        let open: Vec<Ipv4Addr> = addresses.iter().filter(|it| !closed.contains(*it)).copied().collect();
-        close(shared, &open).await;
-    };
-    if timeout(CLOSE_WITHIN, remaining).await.is_err() {
+    // Those of a lost or impaired host are being closed already, and its failover need not wait for that.
+    let rejected = shared.resets().reset(shared.clock.now());
+    let open: Vec<Ipv4Addr> = addresses.iter().filter(|it| !rejected.contains(*it)).copied().collect();
+    if timeout(CLOSE_WITHIN, close(shared, &open)).await.is_err() {
         tracing::warn!(
             ?addresses,
             "closing connections to fenced addresses timed out; they are reset when used"
@@ -63,11 +61,12 @@ pub async fn run(shared: Arc<Shared>, group: TaskGroup) -> Result<(), Infallible
 async fn keep(shared: &Shared) {
     let mut logged: Option<Instant> = None;
     loop {
-        let pinged = Notify::new();
+        let (pinged, returned) = (Notify::new(), Notify::new());
         // Side by side: closing connections must not delay the pings that decide whether the host is lost.
         let ended = match Echo::open() {
             Ok(echo) => tokio::select! {
-                error = ping(shared, echo, &pinged) => error,
+                error = ping(shared, echo, &pinged, &returned) => error,
+                never = stalled::close_after(shared, &returned) => match never {},
                 never = reset(shared, &pinged) => match never {},
             },
             Err(error) => error,
@@ -75,7 +74,6 @@ async fn keep(shared: &Shared) {
         shared.resets().ping_failed();
         shared.peers.publish(Silences::new());
         publish_loss(shared, BTreeMap::new());
-        shared.peers.closed.lock().await.clear();
         if logged.is_none_or(|at| at.elapsed() >= RETRY * 60) {
             logged = Some(Instant::now());
             tracing::warn!(error = %ended, "cannot ping other hosts; connections to unreachable hosts will not be reset");
@@ -90,8 +88,9 @@ async fn keep(shared: &Shared) {
     }
 }
 
-/// Pings until the socket fails, and returns the error. Notifies `pinged` after each round to all hosts.
-async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Error {
+/// Pings until the socket fails, and returns the error. Notifies `pinged` after each round to all hosts, and `returned` when a
+/// host responds after a long outage.
+async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify, returned: &Notify) -> std::io::Error {
     let (mut requests, mut peers) = (Requests::default(), addresses(shared));
     let mut due = Instant::now();
     let mut all_due = due;
@@ -102,7 +101,9 @@ async fn ping(shared: &Shared, mut echo: Echo, pinged: &Notify) -> std::io::Erro
                 Ok((address, _)) => {
                     if let Some(host) = peers.get(&address) {
                         shared.resets().answer(host, shared.clock.now());
-                        requests.answered(host);
+                        if requests.answered(host) >= stalled::OUTAGE {
+                            returned.notify_one();
+                        }
                         loss.answered(host);
                         outage.answered(host, shared.clock.now());
                     }
@@ -195,8 +196,6 @@ impl Kernel {
         if same && fresh {
             return;
         }
-        let mut closed = shared.peers.closed.lock().await;
-        closed.clear();
         if let Err(error) = dead::refuse(&wanted).await {
             tracing::error!(%error, "cannot reject connections to unreachable hosts");
             self.refused = None;
@@ -214,7 +213,6 @@ impl Kernel {
         if before.difference(&wanted).next().is_some() {
             tracing::info!(addresses = ?wanted, "some addresses are no longer rejected; the listed ones still are");
         }
-        *closed = wanted;
     }
 }
 
@@ -228,12 +226,9 @@ async fn close(shared: &Shared, addresses: &[Ipv4Addr]) {
 
 /// Destroys connections to these addresses inside every member of this host.
 async fn destroy(shared: &Shared, addresses: &[Ipv4Addr]) {
-    let containers: Vec<String> = {
-        let state = shared.state();
-        state.seen.iter().filter(|seen| seen.running()).map(|seen| seen.id.clone()).collect()
-    };
+    let containers = Vec::from_iter(shared.state().seen.iter().filter(|seen| seen.running()).cloned());
     let inside = containers.iter().map(async |container| {
-        let process = shared.runtime.first_process(container).await.map_err(|error| error.to_string())?;
+        let process = shared.first_process(container).await.map_err(|error| error.to_string())?;
         dead::destroy(process, addresses).await.map_err(|error| error.to_string())
     });
     for result in futures::future::join_all(inside).await {

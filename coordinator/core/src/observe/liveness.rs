@@ -264,7 +264,7 @@ impl Tracker {
     ) -> Option<Symptom> {
         let Some((at, vitals)) = self.vitals.get(id) else {
             let cause = host.impaired.as_ref().map(|it| it.cause).filter(|cause| cause.is_of_disk())?;
-            return Some(Symptom::of_disk(cause, Symptom::limit(cause, detection), detection));
+            return Some(Symptom::of_disk(cause, detection.down_after(), detection));
         };
         let (cause, lasted) = vitals.disk?;
         let may_be_blocked = self.hosts.get(id).is_some_and(|heard| !heard.has_exited && heard.since <= *at);

@@ -84,9 +84,9 @@ impl History {
         });
     }
 
-    /// Whether a majority has been sound for as long as this symptom must last to be severe.
+    /// Whether a majority has been sound for the detection timeout.
     pub fn was_alone(&self, evidence: &Evidence<'_>, id: &HostId, symptom: &Symptom) -> bool {
-        let (now, window) = (evidence.now, Symptom::limit(symptom.cause, evidence.detection));
+        let (now, window) = (evidence.now, evidence.detection.down_after());
         let is_harmless = |trouble: &Trouble| {
             let since_shared = trouble.severe.map(|at| now.since(at)).filter(|span| *span <= symptom.lasted);
             now.since(trouble.any) >= window && since_shared.is_none_or(|span| span >= SHARED_FAULT_GRACE)

@@ -7,8 +7,6 @@ use muster_model::observed::Impairment;
 use muster_model::spec::Detection;
 use muster_model::time::Millis;
 
-/// A disk may stall for this much longer than a host may be silent.
-const DISK_MARGIN: Millis = Millis::seconds(3);
 /// At this loss of round trips, most transactions wait for a retransmission. Congestion alone loses far fewer.
 const LOSS_PERCENT_MAX: u32 = 15;
 /// Agents measure packet loss over this time.
@@ -35,13 +33,8 @@ pub(super) struct Symptom {
 }
 
 impl Symptom {
-    /// The time for which the leader must have observed the other hosts without a symptom before it acts on this fault.
-    pub const fn limit(cause: Impairment, detection: Detection) -> Millis {
-        Millis(detection.down_after().0 + if cause.is_of_disk() { DISK_MARGIN.0 } else { 0 })
-    }
-
     pub fn of_disk(cause: Impairment, lasted: Millis, detection: Detection) -> Self {
-        Self { cause, lasted, is_severe: lasted >= Self::limit(cause, detection) }
+        Self { cause, lasted, is_severe: lasted >= detection.down_after() }
     }
 
     pub const fn is_severe_loss(percent: u32) -> bool {

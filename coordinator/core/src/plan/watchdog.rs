@@ -16,7 +16,7 @@ pub fn of(state: &State, member: &Member) -> Option<Watchdog> {
     let kind = kind_of(service)?;
     let mut watchdog = kind.watchdog(&member.rendering.as_ref()?.rendered)?;
     if let Some(hung) = &mut watchdog.hung {
-        hung.after_ms = hung.after_ms.max(state.spec()?.detection.down_after().0);
+        hung.after_ms = state.spec()?.detection.down_after().0;
     }
     // Only for a member that is not ready, so that a failover changes few plans.
     if !is_ready(member)

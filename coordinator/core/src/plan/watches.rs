@@ -1,12 +1,14 @@
-//! What a kind does to a running member outside its rendering: probes that end blocking readers, and a higher memory limit.
+//! What a kind does to a running member outside its rendering: probes that end blocking readers or evict a peer, and a higher memory limit.
+
+use std::net::Ipv4Addr;
 
 use muster_model::capabilities::CLASSES;
 use muster_model::plan::ProbeSpec;
 
-use crate::facts::kind_of;
+use crate::facts::{impaired, kind_of};
 use crate::kind::monitor::{Monitor, Watched};
 use crate::state::format::FORMAT_6;
-use crate::state::{Member, OperationKind, State};
+use crate::state::{Host, Member, OperationKind, State};
 
 pub(super) fn probes(state: &State, member: &Member) -> Vec<ProbeSpec> {
     watched(state, member).map(|(monitor, watched)| monitor.watches(&watched)).unwrap_or_default()
@@ -29,8 +31,26 @@ fn watched<'a>(state: &'a State, member: &'a Member) -> Option<(&'static dyn Mon
         rendered: &member.rendering.as_ref()?.rendered,
         seen: member.observed.as_ref(),
         is_needed: service.formed && is_needed(state, member),
+        fenced_peers: fenced_peers(state, member),
     };
     Some((monitor, watched))
+}
+
+/// See [`Watched::fenced_peers`].
+fn fenced_peers(state: &State, member: &Member) -> Vec<Ipv4Addr> {
+    let members = || state.members.of(&member.slot.service).map(|(_, row)| row);
+    let works = |row: &&Member| state.hosts.get(&row.host).is_some_and(Host::works);
+    let is_first = || {
+        members()
+            .filter(works)
+            .find(|row| row.is_planned())
+            .is_some_and(|it| it.slot == member.slot && it.host == member.host)
+    };
+    if members().all(|row| works(&row)) || !is_first() {
+        return Vec::new();
+    }
+    let fenced = impaired::fenced_addresses(state);
+    members().flat_map(|row| &row.addresses).map(|it| it.address).filter(|it| fenced.contains(it)).collect()
 }
 
 /// Whether a switchover waits for this member, or no other one can serve.

@@ -69,7 +69,7 @@ fn only_a_lasting_fault_of_a_single_host_takes_it_out() {
     let both_ends = [losing_to(&[2]), losing_to(&[1])];
     let all_links = [losing_to(&[2, 3]), losing_to(&[1, 3]), losing_to(&[1, 2])];
     let mut site = Site::new(postgres());
-    for harmless in [&[stalled(7)][..], &[stalled(60), stalled(2)], &both_ends, &all_links] {
+    for harmless in [&[stalled(4)][..], &[stalled(60), stalled(2)], &both_ends, &all_links] {
         assert!(site.beat(3, harmless).is_empty(), "{harmless:?}");
     }
     site.beat(30, &[]);
@@ -79,7 +79,7 @@ fn only_a_lasting_fault_of_a_single_host_takes_it_out() {
 
 #[test]
 fn the_last_host_to_recover_from_a_shared_fault_has_more_time() {
-    for (shared, grace) in [(12, 30), (4, 8)] {
+    for (shared, grace) in [(12, 30), (4, 5)] {
         let mut site = Site::new(postgres());
         site.beat(1, &[stalled(shared), stalled(shared), stalled(shared)]);
         let taken_out = (1..60).find(|later| !site.beat(1, &[stalled(shared + later)]).is_empty());
@@ -94,7 +94,7 @@ fn a_missing_report_is_no_evidence_that_the_others_are_sound() {
     site.beat(2, &[]);
     assert!(site.beat(1, &[stalled(8)]).is_empty());
     (site.unheard, site.tracker) = (None, Tracker::new(site.world.now));
-    assert!(site.beat(8, &[stalled(20)]).is_empty(), "a new leader has not observed them for long enough");
+    assert!(site.beat(5, &[stalled(20)]).is_empty(), "a new leader has not observed them for long enough");
     assert_eq!(site.beat(1, &[stalled(20)]), [1]);
 }
 
@@ -118,10 +118,10 @@ fn packet_loss_is_one_hosts_fault_only_while_the_other_links_are_measured_as_cle
 fn a_short_stall_grows_only_while_its_agent_may_be_blocked() {
     for is_stopped in [true, false] {
         let mut site = Site::new(postgres());
-        site.beat(1, &[stalled(2)]);
+        site.beat(1, &[stalled(1)]);
         site.unheard = Some(1);
         site.tracker.close_all_but(|host| !is_stopped || *host != host_id(1));
-        site.beat(4, &[]);
+        site.beat(3, &[]);
         // The leader closes the connection of a blocked agent.
         site.tracker.close_all_but(|host| *host != host_id(1));
         site.beat(10, &[]);
@@ -207,7 +207,7 @@ fn of_replicas_that_all_fail_one_is_restarted_first() {
 fn a_host_that_relapses_stays_out_longer() {
     let mut site = Site::new(postgres());
     for probation in [10, 20, 40] {
-        assert_eq!(site.beat(2, &[stalled(8)]), [1]);
+        assert_eq!(site.beat(2, &[stalled(5)]), [1]);
         assert_eq!(site.beat(probation - 2, &[]), [1]);
         assert!(site.beat(4, &[]).is_empty() && fenced_addresses(&site.world.state).is_empty());
     }

@@ -1,5 +1,7 @@
 //! What a kind measures beyond health: conditions that precede an outage, and whether the data fits a spec.
 
+use std::net::Ipv4Addr;
+
 use muster_model::ids::Name;
 use muster_model::observed::{MemberStatus, printable};
 use muster_model::plan::{ProbeSpec, Rendered};
@@ -38,6 +40,8 @@ pub struct Watched<'a> {
     pub seen: Option<&'a Observed>,
     /// A switchover waits for it, or no other member can serve.
     pub is_needed: bool,
+    /// The addresses of the service's fenced members on impaired hosts. Only the first of the other members gets them.
+    pub fenced_peers: Vec<Ipv4Addr>,
 }
 
 /// The measurements of a kind.

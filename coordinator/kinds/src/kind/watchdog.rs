@@ -1,12 +1,11 @@
 //! The watchdogs that kinds choose from (ADR 48).
 
 use muster_model::plan::{Act, ActionSpec, Hung, Predicate, Rendered, StopSpec, Unready, Watchdog};
+use muster_model::spec::Detection;
 
 use super::Correction;
 use super::correction::{Part, Severity};
 
-/// It counts from the first failed probe. A longer detection timeout replaces it.
-const HUNG_AFTER_MS: u64 = 5_000;
 const UNREADY_AFTER_MS: u64 = 60_000;
 /// The action that stops an app whose probe keeps failing.
 const STOP_UNREADY: &str = "stop-unready";
@@ -20,11 +19,13 @@ pub const APP_RESTARTS: Correction = Correction {
     parts: &[Part::Action(STOP_UNREADY)],
 };
 
-/// For a server with data. Its probes also fail while it is busy or waits for a peer, so it must be provably hung.
+/// For a server with data. Its probes also fail while it is busy or waits for a peer, so it must be provably hung. The
+/// host plan has the platform's own detection timeout as the limit.
 #[must_use]
 pub fn of_server(port: u16, probes: &[&str]) -> Watchdog {
     let probes = probes.iter().map(|name| ((*name).to_owned(), Predicate::Ok)).collect();
-    Watchdog { probes, hung: Some(Hung { port, after_ms: HUNG_AFTER_MS }), unready: None }
+    let after_ms = Detection::default().down_after().0;
+    Watchdog { probes, hung: Some(Hung { port, after_ms }), unready: None }
 }
 
 /// For a proxy, whose probe depends on nothing but the proxy.

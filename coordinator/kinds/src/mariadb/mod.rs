@@ -176,6 +176,7 @@ impl Kind for Mariadb {
                 supervisor::SYNCED_INSTALL,
                 supervisor::PACED_TRANSFERS,
                 supervisor::TWO_PASSWORDS,
+                supervisor::EVICTION,
             ]
         }
     }

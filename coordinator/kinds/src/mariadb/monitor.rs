@@ -1,4 +1,4 @@
-//! Names the statement that blocks the writes of a Galera cluster.
+//! Names the statement that blocks the writes of a Galera cluster, and has a fenced member evicted.
 
 use muster_model::ids::Name;
 use muster_model::observed::MemberStatus;
@@ -8,8 +8,9 @@ use muster_model::spec::{ServiceSpec, Span};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::Mariadb;
 use super::settings::{Mode, Settings};
+use super::supervisor::EVICTION;
+use super::{CHECK_PORT, Mariadb};
 use crate::kind::activity::Activity;
 use crate::kind::monitor::{Monitor, PROBE, Watched, age, name};
 use crate::kind::statements::Sessions;
@@ -22,6 +23,8 @@ const SESSION_ID: &str =
     "CONCAT(p.id, '-', LEFT(MD5(CONCAT(@@hostname, COALESCE(t.trx_started, p.query_id))), 4))";
 /// The kind of an applier that is changing rows.
 const ROWS: &str = "ROWS";
+/// The first request can arrive before the fence is in place.
+const EVICT_EVERY_MS: u64 = 200;
 
 muster_model::reasons! {
     "mariadb-blocking-statement" fn blocking_statement(id: u64, kind: &str, user: &str, duration: Span) =>
@@ -52,7 +55,12 @@ impl Monitor for Mariadb {
         let is_cluster = Settings::of(member.spec).mode == Mode::Ha;
         let request =
             json!({ "id": SESSION_ID, "cluster": is_cluster, "needed": member.is_needed && is_cluster });
-        vec![blockers::probe("python3", include_str!("blockers.py"), request)]
+        let can_evict = is_cluster && (EVICTION.is_in)(member.rendered);
+        let evictions = member.fenced_peers.iter().filter(|_| can_evict).map(|address| {
+            let ask = Ask::Http(parts::http("POST", CHECK_PORT, &format!("/fenced/{address}")));
+            parts::probe(&format!("{PROBE}-evict-{}", address.to_bits()), EVICT_EVERY_MS, 3_000, ask)
+        });
+        evictions.chain([blockers::probe("python3", include_str!("blockers.py"), request)]).collect()
     }
 
     fn activity(&self) -> Option<Activity> {

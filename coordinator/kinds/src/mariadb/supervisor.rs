@@ -30,6 +30,7 @@ const SCRIPTS: &[(&str, &str)] = scripts![
     "muster_mariadb/election.py",
     "muster_mariadb/endpoints.py",
     "muster_mariadb/events.py",
+    "muster_mariadb/fencing.py",
     "muster_mariadb/galera.py",
     "muster_mariadb/handover.py",
     "muster_mariadb/log.py",
@@ -95,6 +96,16 @@ pub const TWO_PASSWORDS: Correction = Correction {
         rendered.files.iter().any(|file| file.path == ACCOUNTS_SCRIPT && file.content.contains(RETAINED))
     },
     parts: &[Part::File(ACCOUNTS_SCRIPT)],
+};
+
+const FENCING_SCRIPT: &str = "/muster/scripts/muster_mariadb/fencing.py";
+
+pub const EVICTION: Correction = Correction {
+    code: "mariadb-eviction",
+    summary: "a member on a host with a failing disk is evicted as soon as it is fenced, so writes resume a detection timeout sooner",
+    severity: Severity::Normal,
+    is_in: |rendered| rendered.files.iter().any(|file| file.path == FENCING_SCRIPT),
+    parts: &[Part::File(FENCING_SCRIPT), Part::File("/muster/scripts/muster_mariadb/endpoints.py")],
 };
 
 /// Adds a user's old password beside the current one.

@@ -29,7 +29,7 @@ use crate::state::{
     DrainChange, Host, Member, Operation, OperationKind, Phase, Service, State, Step, SwapStep,
 };
 
-/// How long after a host is marked down a fenced failover has priority over the replacement of proxies.
+/// How long after a host is marked down a fenced failover has priority over the replacement of proxies and sidecars.
 const FAILOVER_FIRST: Millis = Millis::seconds(3);
 /// How long a proxy is kept on a host that is down but responds to ping. It is limited, because a hung host may respond too.
 const AGENT_GRACE: Millis = Millis::seconds(120);
@@ -414,16 +414,16 @@ pub fn is_lost(
     if now.since(host.since) < after {
         return Err(reason::host_may_return());
     }
-    if is_redundant_child(state, name) {
-        if now.since(host.since) < FAILOVER_FIRST
-            && let Some(other) = pending_failover(state, row)
-        {
-            return Err(reason::failover_first(other));
-        }
-        // The member is probably still serving, and its replacement would end its clients' sessions.
-        if now.since(host.since) < AGENT_GRACE && !own.has_data && is_only_agent_silent(state, host) {
-            return Err(reason::agent_may_return());
-        }
+    let (is_redundant, down_for) = (is_redundant_child(state, name), now.since(host.since));
+    if (is_redundant || policy_of(service).sidecar)
+        && down_for < FAILOVER_FIRST
+        && let Some(other) = pending_failover(state, row)
+    {
+        return Err(reason::failover_first(other));
+    }
+    // The member is probably still serving, and its replacement would end its clients' sessions.
+    if is_redundant && down_for < AGENT_GRACE && !own.has_data && is_only_agent_silent(state, host) {
+        return Err(reason::agent_may_return());
     }
     if own.has_data && !service.formed {
         return Err(reason::not_bootstrapped());

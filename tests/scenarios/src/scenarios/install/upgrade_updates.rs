@@ -42,8 +42,8 @@ const SERVICES: &str = "  db: { kind: postgres }
 ";
 const PENDING: &str = "db/etcd-size db/postgres-packages db/postgres-priorities db/postgres-quorum-commit db/postgres-recovery \
                        db/postgres-wal-tails db/query-statistics drill-writer edge/gateway-ipv6 edge/gateway-rollout-check \
-                       muster-backup/backup-images rows/mariadb-paced-transfers rows/mariadb-synced-install rows/mariadb-two-passwords \
-                       rows/query-statistics wiki/standby-interval";
+                       muster-backup/backup-images rows/mariadb-eviction rows/mariadb-paced-transfers rows/mariadb-synced-install \
+                       rows/mariadb-two-passwords rows/query-statistics wiki/standby-interval";
 const BUILDS: Duration = Duration::from_secs(1_200);
 
 /// Hosts with the binaries and the images of the release, and without the current backup images.

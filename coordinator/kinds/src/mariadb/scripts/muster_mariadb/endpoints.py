@@ -5,7 +5,7 @@ import re
 import time
 from typing import NamedTuple
 
-from . import admission, galera, handover, peers, sql
+from . import admission, fencing, galera, handover, peers, sql
 from .log import log
 from .protocol import CLOSED, NIL_UUID, OPEN
 from .state import State
@@ -42,9 +42,11 @@ def get(state: State, volume: Volume, path: str, client: str) -> Response:
 
 
 def post(state: State, path: str, client: str) -> Response:
-    """With /gone/UUID, a restarted member requests the eviction of its previous server."""
+    """With /gone/UUID, a restarted member requests the eviction of its previous server. The agent sends /fenced/ADDRESS."""
     gone = re.fullmatch(r"/gone/([0-9a-f-]{36})", path)
     try:
+        if path.startswith("/fenced/"):
+            return verdict(OPEN if fencing.evict(state, path.removeprefix("/fenced/")) else CLOSED)
         if gone and state.current(time.monotonic()).get("primary") and admission.may_evict(peers.statuses()):
             with sql.connect() as db:
                 return verdict(OPEN if galera.evict(db, gone[1], client) else CLOSED)
