@@ -1,4 +1,4 @@
-//! Examines the members whose probes fail, and ends those that are hung. The worker then treats that as a crash: it
+//! Examines the members whose probes fail or are overdue, and ends those that are hung. The worker then treats that as a crash: it
 //! releases a primary's role, and starts the container again.
 
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 //! TCP doubles that wait each time, so after an outage of 15 s, a connection would be stalled for another 11 s.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use muster_model::time::Millis;
 use tokio::sync::Notify;
@@ -31,8 +31,8 @@ pub async fn close_after(shared: &Shared, returned: &Notify) -> Infallible {
             (Vec::from_iter(running.cloned()), Vec::from_iter(blocks.copied()))
         };
         let is_peer = |remote: SocketAddr| match remote.ip().to_canonical() {
-            std::net::IpAddr::V4(address) => peers.iter().any(|block| block.contains(&address)),
-            std::net::IpAddr::V6(_) => false,
+            IpAddr::V4(address) => peers.iter().any(|block| block.contains(&address)),
+            IpAddr::V6(_) => false,
         };
         let all = containers.iter().map(|container| close(shared, container, &is_peer));
         for (container, result) in containers.iter().zip(futures::future::join_all(all).await) {
@@ -40,7 +40,7 @@ pub async fn close_after(shared: &Shared, returned: &Notify) -> Infallible {
                 Ok(0) => {}
                 Ok(count) => tracing::info!(slot = %container.slot, count, "closed stalled connections"),
                 Err(error) => {
-                    tracing::warn!(slot = %container.slot, error, "cannot close stalled connections")
+                    tracing::warn!(slot = %container.slot, error, "cannot close stalled connections");
                 }
             }
         }
@@ -71,7 +71,7 @@ fn stalled(line: &str) -> Option<(SocketAddr, SocketAddr)> {
     let [state, _, _, local, remote, timer] = Vec::from_iter(line.split_whitespace()).try_into().ok()?;
     let count: u32 = timer.strip_prefix("timer:(on,")?.strip_suffix(')')?.rsplit(',').next()?.parse().ok()?;
     let is_stalled = count >= if state == "SYN-SENT" { 1 } else { RETRANSMISSIONS };
-    Some((local.parse().ok()?, remote.parse().ok()?)).filter(|_| is_stalled)
+    is_stalled.then_some((local.parse().ok()?, remote.parse().ok()?))
 }
 
 #[cfg(test)]
