@@ -1,4 +1,4 @@
-//! Wraps a switchover in `switchover.py` if poolers must pause, or if the candidate must become synchronous first.
+//! Wraps a switchover in `switchover.py` if poolers must pause, the candidate must become synchronous first, or WAL is archived.
 
 use muster_model::plan::{Act, Task, TaskKind};
 use serde_json::json;
@@ -28,7 +28,7 @@ pub fn scripted(service: &ServiceFacts<'_>, settings: &Settings, to: &MemberFact
     let poolers = if settings.pool.is_some() { poolers } else { Vec::new() };
     let standbys =
         (settings.synchronous && !parts::has_role(to, SYNC_STANDBY)).then(|| service.members.len() - 1);
-    let is_needed = !poolers.is_empty() || standbys.is_some();
+    let is_needed = !poolers.is_empty() || standbys.is_some() || service.spec.is_backed_up();
     let (Some(candidate), TaskKind::Act { act: Act::Http(request) }, true) =
         (address(to, PORT), &task.what, is_needed)
     else {
@@ -46,6 +46,6 @@ pub fn scripted(service: &ServiceFacts<'_>, settings: &Settings, to: &MemberFact
         "pause_seconds": pgbouncer::PAUSE_LIMIT_SECONDS,
     });
     let argv = ["/opt/patroni/bin/python", "-c", SWITCHOVER, &plan.to_string()].map(str::to_owned).to_vec();
-    // The script's checkpoint comes before the pause.
-    Task { what: TaskKind::Exec { argv }, timeout_ms: task.timeout_ms + 10_000, ..task }
+    // The script's checkpoint and its filling of the WAL segment come before the pause.
+    Task { what: TaskKind::Exec { argv }, timeout_ms: task.timeout_ms + 15_000, ..task }
 }

@@ -24,6 +24,13 @@ SYNCHRONIZE_SECONDS = 15
 # The longest wait for a pooler's console, and for the other proxies once one of them leads to the primary.
 STRAGGLER_SECONDS = 2
 POLL_SECONDS = 0.02
+LOCAL = "host=/run/postgresql user=postgres dbname=postgres"
+# The filling of a WAL segment: its time, its steps, and the bytes that are left for the writes until the shutdown.
+FILL_SECONDS, FILL_STEP, FILL_MARGIN = 5, 256 << 10, 1 << 20
+# The rest of the segment, and the lag of the slowest replica. Logical consumers would receive the filling as messages.
+SEGMENT = """SELECT (setting::int8 - mod(pg_current_wal_insert_lsn() - '0/0', setting::int8))::int8,
+  (SELECT coalesce(max(pg_current_wal_lsn() - write_lsn), 0)::int8 FROM pg_stat_replication WHERE state = 'streaming')
+FROM pg_settings WHERE name = 'wal_segment_size' AND current_setting('archive_mode') <> 'off' AND current_setting('wal_level') = 'replica'"""
 
 
 def secret(name: str) -> str:
@@ -57,8 +64,23 @@ def connect(address: str, user: str, database: str) -> Any:
 
 def checkpoint() -> None:
     """Shortens the checkpoint of the shutdown, which clients wait for."""
-    with psycopg.connect("host=/run/postgresql user=postgres dbname=postgres", autocommit=True) as db:
+    with psycopg.connect(LOCAL, autocommit=True) as db:
         db.execute("CHECKPOINT")
+
+
+def fill_segment() -> None:
+    """With archiving, the shutdown pads the WAL segment and sends that to each replica, which clients would wait for."""
+    deadline, before = time.monotonic() + FILL_SECONDS, sys.maxsize
+    with psycopg.connect(LOCAL, autocommit=True, options="-c synchronous_commit=local") as db:
+        while time.monotonic() < deadline and (row := db.execute(SEGMENT).fetchone()):
+            rest, lag = row
+            if not FILL_MARGIN < rest <= before:
+                return
+            before = rest
+            if lag > FILL_STEP:
+                time.sleep(POLL_SECONDS)
+            else:
+                db.execute(f"SELECT pg_logical_emit_message(true, 'muster', repeat(' ', {FILL_STEP}))")
 
 
 class Pooler:
@@ -137,6 +159,7 @@ def await_path(switchover: futures.Future[Any], deadline: float) -> None:
 
 def main() -> int:
     results([start(checkpoint)], CHECKPOINT_SECONDS)
+    results([start(fill_segment)], FILL_SECONDS)
     reached = results([start(Pooler, address) for address in PLAN["poolers"]], STRAGGLER_SECONDS)
     poolers = [pooler for pooler in reached if pooler.has_timer]
     began = time.monotonic()
