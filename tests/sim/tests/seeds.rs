@@ -152,8 +152,8 @@ fn one_seed_is_one_run() {
 
 /// The seed that last caught each bug. If it no longer does, the test searches for another.
 const CAUGHT: [u64; 29] = [
-    15, 3, 24, 68, 7, 0, 2, 14, 9, 55, 61, 725, 4, 28, 48, 28, 28, 100, 15, 31, 2, 2, 263, 103, 3, 3, 3, 2,
-    10,
+    15, 3, 24, 68, 7, 0, 2, 14, 9, 11, 61, 725, 4, 28, 48, 28, 28, 168, 15, 45, 2, 2, 263, 103, 3, 3, 3, 2,
+    50,
 ];
 
 #[test]
