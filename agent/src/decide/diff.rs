@@ -337,7 +337,7 @@ impl<'a> Round<'a> {
     }
 
     /// Whether an unclean stop may have left files in the container that keep it from serving, such as a pid file or one that
-    /// was not synced. A container that exited by itself first gets one restart, because renewing it discards its files. One that
+    /// was not synced. A container whose process exited first gets one restart, because renewing it discards its files. One that
     /// was killed does not: a supervisor in it could keep running without its daemon.
     fn needs_renewal(&self, container: &ContainerStatus) -> bool {
         let ContainerPhase::Stopped { code } = container.state else { return false };
