@@ -65,7 +65,8 @@ class Masks(Lab):
 
     def test_postgres_counts_only_committed_changes(self):
         schema = """CREATE TABLE people AS SELECT id, md5(id::text) AS email FROM generate_series(1, 2000) id;
-                    CREATE TABLE notes AS SELECT generate_series(1, 3) AS id; SELECT lo_from_bytea(7, 'secret')"""
+                    CREATE TABLE notes AS SELECT generate_series(1, 3) AS id; CREATE INDEX by_id ON people (id);
+                    CREATE TABLE queue AS SELECT 1 AS id; DELETE FROM queue; SELECT lo_from_bytea(7, 'secret')"""
         swallowed = f"DO $$ BEGIN {MASK}; PERFORM 1 / 0; EXCEPTION WHEN OTHERS THEN NULL; END $$"
         # A session reports its statistics at most once a second. ANALYZE resets only those that it has reported.
         analyze = "SELECT pg_stat_force_next_flush(); ANALYZE people"
@@ -77,6 +78,13 @@ class Masks(Lab):
             f"{analyze}; {swallowed}; {MASK}": everyone,
             f"DO $$ BEGIN {MASK}; EXCEPTION WHEN OTHERS THEN NULL; END $$": everyone,
             "TRUNCATE people": masked("truncated, altered or dropped public.people"),
+            "TRUNCATE people; VACUUM FULL": masked("truncated, altered or dropped public.people"),
+            "TRUNCATE queue": masked("truncated, altered or dropped public.queue"),
+            "ALTER TABLE people ALTER email TYPE text USING 'x'": masked("truncated, altered or dropped public.people"),
+            "ALTER TABLE people DROP email, ADD email text": masked("truncated, altered or dropped public.people"),
+            f"{MASK}; VACUUM FULL": everyone,
+            f"{swallowed}; VACUUM FULL": NOTHING,
+            f"{MASK} WHERE false; CLUSTER people USING by_id": NOTHING,
             "SELECT lo_unlink(7)": masked("1 rows of pg_largeobject"),
             f"BEGIN; {MASK}; ROLLBACK": NOTHING,
             f"BEGIN; SAVEPOINT a; {MASK}; ROLLBACK TO a; COMMIT": NOTHING,

@@ -4,6 +4,7 @@ import os
 import re
 import shutil
 import subprocess
+from typing import NamedTuple
 
 from .. import mask, process
 from ..config import Config
@@ -48,15 +49,34 @@ POPULATED = "SELECT oid::regclass FROM pg_class WHERE relkind = 'm' AND relispop
 # A session reports its statistics when it exits.
 AWAIT_EXIT = """DO $$ BEGIN WHILE EXISTS (SELECT FROM pg_stat_activity WHERE usename = 'muster_mask') LOOP
   PERFORM pg_sleep(0.05), pg_stat_clear_snapshot(); END LOOP; END $$"""
-# Each table with its written rows, its committed rows, whether it was analyzed, and what TRUNCATE and ALTER TABLE change.
+# Each table with its written rows, its committed rows, whether it was analyzed, and its `Layout`.
 # The first count includes what was rolled back. The second does not, but ANALYZE resets it.
 TABLES = """SELECT relid::regclass, n_tup_ins + n_tup_upd + n_tup_del, n_mod_since_analyze, analyze_count > 0,
-       concat_ws(' ', pg_relation_filenode(relid), (SELECT count(*) FROM pg_attribute WHERE attrelid = relid AND NOT attisdropped))
-FROM pg_stat_all_tables WHERE relid IN (SELECT relid FROM pg_stat_user_tables) OR relid = 'pg_largeobject'::regclass"""
+       relid || ' ' || numbers::text, relfilenode, versions, sign(reltuples)
+FROM pg_stat_all_tables JOIN pg_class ON pg_class.oid = relid,
+     LATERAL (SELECT array_agg(attnum ORDER BY attnum) AS numbers, array_agg(xmin ORDER BY attnum) AS versions
+              FROM pg_attribute WHERE attrelid = relid AND NOT attisdropped) columns
+WHERE relid IN (SELECT relid FROM pg_stat_user_tables) OR relid = 'pg_largeobject'::regclass"""
 # Whether all transactions since the given one have committed. A subtransaction that writes has an ID and a status of its own.
 ALL_COMMITTED = """SELECT NOT EXISTS (SELECT FROM generate_series({}, pg_current_xact_id()::text::bigint - 1) id
   WHERE pg_xact_status(id::text::xid8) IS DISTINCT FROM 'committed')"""
 ERROR = re.compile(r"^psql:<stdin>:(?P<line>\d+): ERROR:  (?P<state>\w{5}): (?P<message>.*)", re.MULTILINE)
+
+
+class Layout(NamedTuple):
+    """What TRUNCATE and ALTER TABLE change in the catalog."""
+
+    columns: str
+    file: str
+    column_versions: str
+    # 1 with rows, 0 without, and -1 after TRUNCATE.
+    filled: str
+
+    def was_altered(self, after: "Layout | None") -> bool:
+        if after is None or after.columns != self.columns:
+            return True
+        # VACUUM FULL and CLUSTER also write a new file, but with the same columns and rows.
+        return after.file != self.file and (after.column_versions != self.column_versions or int(after.filled) < int(self.filled))
 
 
 def prepare(config: Config, run: Run, staged: Result) -> Result:
@@ -91,7 +111,8 @@ def prepare(config: Config, run: Run, staged: Result) -> Result:
 
 def _mask(server: Server, database: str, script: str) -> str:
     server.query(CREATE_ROLE, database)
-    before = {name: layout for name, *_, layout in server.query(TABLES, database)}
+    server.query("SET default_statistics_target = 1; ANALYZE", database)
+    before = {name: Layout(*layout) for name, _, _, _, *layout in server.query(TABLES, database)}
     ((first, _),) = server.query("SELECT pg_current_xact_id(), pg_stat_reset()", database)
     _run_script(server, database, script)
     server.query(AWAIT_EXIT)
@@ -99,9 +120,9 @@ def _mask(server: Server, database: str, script: str) -> str:
     tables = [table for table in server.query(TABLES, database) if table[0] in before]
     server.query(DROP_ROLE, database)
     rows = {name: int(written if is_all_committed else committed) for name, written, committed, *_ in tables}
-    after = {name: layout for name, *_, layout in tables}
-    altered = [name for name, layout in sorted(before.items()) if after.get(name) != layout]
-    is_uncertain = any(int(written) and analyzed == "t" for _, written, _, analyzed, _ in tables)
+    after = {name: Layout(*layout) for name, _, _, _, *layout in tables}
+    altered = [name for name, layout in sorted(before.items()) if layout.was_altered(after.get(name))]
+    is_uncertain = any(int(written) and analyzed == "t" for _, written, _, analyzed, *_ in tables)
     if is_uncertain and not altered and not any(rows.values()):
         raise Failure("mask-failed", f"the masking script of {database} rolled changes back and ran ANALYZE, so it may have changed nothing",
                       "remove ANALYZE from it; the refresh analyzes all tables afterwards")
