@@ -84,7 +84,11 @@ fn measure(platform: &Platform, span: Span) -> Result<usize> {
     let (hosts, leader) = (platform.hosts()?, platform.leading_coordinator()?);
     sleep(WARM_UP);
     let read = || hosts.iter().map(usage_on).collect::<Result<Vec<_>>>();
-    let services = whole(platform)?.services;
+    let mut services = whole(platform)?.services;
+    // A job's member has no container between its runs.
+    for service in &mut services {
+        service.members.retain(|member| member.running_since.is_some());
+    }
     let containers = || {
         services
             .iter()
