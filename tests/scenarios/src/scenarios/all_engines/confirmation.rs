@@ -8,6 +8,7 @@ use muster_model::view::{MemberView, OperationState, OperationView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
+use crate::cases;
 use crate::clock::wait;
 use crate::image_sets;
 use crate::platform::{Platform, exec};
@@ -27,10 +28,14 @@ pub const TAKEOVER: Scenario = Scenario {
 
 pub const COLD_START: Scenario = Scenario {
     name: "mariadb-cold-start-volume-lost",
-    what: "a stopped Galera cluster that lacks one member's data bootstraps only after a confirmation, and `service replace` rebuilds that member",
+    what: "a Galera cluster that lacks one member's host or data after an outage waits for its return or for a confirmation, and loses no write",
     images: image_sets::MARIADB,
     runs: 3,
-    act: cold_start,
+    act: |platform| {
+        let all: [(&str, &dyn Fn() -> Result<Value>); 2] =
+            [("host-away", &|| host_away(platform)), ("volume-lost", &|| volume_lost(platform))];
+        cases::run(&all)
+    },
     ..Scenario::DEFAULT
 };
 
@@ -39,6 +44,7 @@ const DOCKER: Duration = Duration::from_secs(120);
 const ASKED: Duration = Duration::from_secs(180);
 /// How long the operation must stay paused.
 const SPELL: Duration = Duration::from_secs(15);
+const OUTAGE: Duration = Duration::from_secs(20);
 const WHOLE: Duration = Duration::from_secs(180);
 
 /// The operation that stays paused with one of these codes, and whose question contains `about`.
@@ -97,7 +103,26 @@ fn takeover(platform: &Platform) -> Result<Value> {
     Ok(samples)
 }
 
-fn cold_start(platform: &Platform) -> Result<Value> {
+/// All hosts lose the network, and the writer's returns late. It may have acknowledged a write that no other member applied.
+fn host_away(platform: &Platform) -> Result<Value> {
+    let (writer, leader, _) = mariadb::writing(platform, "host-away")?;
+    let late = platform.testbed.host(leader.host.as_str())?;
+    platform.hosts()?.iter().try_for_each(|host| platform.testbed.isolate(host))?;
+    sleep(OUTAGE);
+    platform.testbed.heal()?;
+    platform.testbed.isolate(&late)?;
+    let question = asked(platform, &["mariadb-volumes-excluded"], late.name());
+    platform.testbed.heal()?;
+    let (question, begin) = (question?, Instant::now());
+    mariadb::healthy(platform)?;
+    let healthy_s = begin.elapsed().as_secs_f64();
+    let mut samples = mariadb::judged(writer, 100, 600_000)?;
+    samples["question"] = json!(question.step);
+    samples["healthy_after_s"] = json!(healthy_s);
+    Ok(samples)
+}
+
+fn volume_lost(platform: &Platform) -> Result<Value> {
     let (writer, ..) = mariadb::writing(platform, "volume-lost")?;
     let service = mariadb::healthy(platform)?;
     let before = mariadb::history(platform, &service)?;
