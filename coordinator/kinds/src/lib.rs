@@ -25,8 +25,8 @@ pub mod tracing;
 mod writer;
 
 pub use app::{
-    AppVolume, command as app_command, empty_references, interim_logins, mounted_paths, one_off_job,
-    takes_interim_login, volumes as app_volumes,
+    AppVolume, UserSource, command as app_command, empty_references, interim_logins, mounted_paths,
+    one_off_job, user_source, volumes as app_volumes,
 };
 pub use job::EXIT as JOB_EXIT;
 pub use job::rehearsal::Rehearsal;

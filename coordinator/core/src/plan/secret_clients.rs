@@ -10,7 +10,7 @@ use super::secret_versions;
 use crate::facts::kind_of;
 use crate::kind::connection::password;
 use crate::kind::overlap::{Overlap, user_of};
-use crate::kinds::{kind, takes_interim_login};
+use crate::kinds::{UserSource, kind, user_source};
 use crate::state::command::Act;
 use crate::state::format::FORMAT_6;
 use crate::state::{Member, Service, State, secret_is_of};
@@ -50,7 +50,11 @@ pub fn overlap(state: &State, secret: &str) -> Option<Overlap> {
 pub fn takes_interim(row: &Service, spec: &ServiceSpec, secret: &str) -> bool {
     let is_app =
         row.parent.is_none() && !row.stopped && kind_of(row).is_some_and(|kind| kind.job(spec).is_none());
-    is_app && user_of(secret).is_some_and(|(service, _)| takes_interim_login(spec, &service))
+    is_app && source(spec, secret).is_some_and(|source| source != UserSource::Fixed)
+}
+
+fn source(spec: &ServiceSpec, secret: &str) -> Option<UserSource> {
+    user_of(secret).map(|(service, user)| user_source(spec, &service, user))
 }
 
 /// The running apps that have one password.
@@ -94,6 +98,12 @@ impl<'a> Clients<'a> {
         if !twice.is_empty() {
             text +=
                 &format!("; two rolling updates, to an interim user and back, follow for {}", list(&twice));
+        }
+        let is_unknown =
+            |app: &&Name| source(&self.state.services[*app].spec, self.secret) == Some(UserSource::Unknown);
+        let unknown = Vec::from_iter(twice.iter().copied().filter(is_unknown));
+        if !unknown.is_empty() {
+            text += &format!("; in between, {} can log in only with a URL from /muster", list(&unknown));
         }
         if !once.is_empty() {
             text += &format!("; a rolling update follows for {}", list(&once));

@@ -87,6 +87,41 @@ fn apps_have_the_interim_login_while_the_password_changes() {
 }
 
 #[test]
+fn a_literal_user_name_beside_the_password_changes_to_the_interim_user() {
+    const REFERENCE: &str = "${uses:pg-main.password}";
+    let url = |path| format!("postgres://app:{REFERENCE}@pg-main:5432{path}");
+    let apps = [
+        ("pair", json!({ "DB_USER": "app", "DB_NAME": "app", "SMTP_USER": "app", "DB_PASSWORD": REFERENCE })),
+        ("file", json!({ "db__username": "app", "db__password_file": "/muster/pg-main/password" })),
+        ("url", json!({ "URL": url("/app") })),
+        ("libpq", json!({ "PGUSER": "app", "PGPASSWORD": REFERENCE, "URL": url("?sslrootcert=/ca") })),
+        ("silent", json!({})),
+    ];
+    let mut world = platform("pg-main", json!({ "kind": "postgres" }), &apps);
+    let effect = list(&world.state, None).into_iter().find(|it| it.name == PASSWORD).unwrap().rotation;
+    assert!(
+        effect.ends_with(
+            "follow for file, pair, silent, url; in between, silent can log in only with a URL from /muster; \
+             a rolling update follows for libpq, whose new logins fail until then"
+        ),
+        "{effect}"
+    );
+    let id = rotate(&mut world, "pg-main");
+    world.run_until("the password has changed", |state| state.secrets[PASSWORD].version == 2);
+    for (app, text) in [
+        ("pair", r#""DB_NAME":"app","DB_USER":"muster_interim_app""#),
+        ("pair", r#""SMTP_USER":"app""#),
+        ("pair", &format!(r#""DB_PASSWORD":"{OLD}""#)),
+        ("file", r#""db__username":"muster_interim_app""#),
+        ("url", &format!("postgres://muster_interim_app:{OLD}@pg-main:5432/app")),
+    ] {
+        assert_eq!(having(&world.state, app, text), 2, "{app}: {text}");
+    }
+    assert_eq!(world.await_end(id), OperationState::Done);
+    assert_eq!(having(&world.state, "pair", r#""DB_USER":"app""#), 2);
+}
+
+#[test]
 fn a_user_has_both_passwords_until_its_apps_are_updated() {
     let mut world = platform("shop", json!({ "kind": "mariadb", "defaults": 2 }), &[("web", json!({}))]);
     world.restarts.clear();

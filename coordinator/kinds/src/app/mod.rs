@@ -28,7 +28,7 @@ use muster_model::plan::{Class, PortSpec, Rendered, Watchdog};
 use muster_model::spec::{PlatformSpec, ServiceSpec};
 use muster_model::view::Health;
 
-pub use self::interim::{interim_logins, takes_interim_login};
+pub use self::interim::{UserSource, interim_logins, user_source};
 pub use self::jobs::one_off_job;
 pub use self::mounts::{mounted_paths, volumes};
 pub use self::settings::AppVolume;

@@ -8,7 +8,7 @@ use muster_model::plan::{
     Ask, ContainerOptions, FileSpec, HttpAsk, Limits, OnChange, PortSpec, Rendered, SharedVolume, VolumeSpec,
 };
 
-use super::interim_logins;
+use super::interim::{interim_logins, with_interim_users};
 use super::references::Scope;
 use super::settings::{AppProbe, AppVolume, Settings, Use};
 use crate::kind;
@@ -97,19 +97,21 @@ struct Templates {
 
 impl Templates {
     fn resolve(context: &RenderContext<'_>, settings: &Settings) -> Self {
-        let scope = Scope::new(&settings.uses, settings.oidc.as_ref(), context.platform)
-            .with_interim(&interim_logins(context.spec, context.secret_versions));
+        let logins = interim_logins(context.spec, context.secret_versions);
+        let scope =
+            Scope::new(&settings.uses, settings.oidc.as_ref(), context.platform).with_interim(&logins);
+        let resolve = |variable, text| scope.resolve(&with_interim_users(settings, &logins, variable, text));
         let mut all = Self::default();
         for file in &settings.files {
             all.files.push(parts::file(
                 &file.path,
-                scope.resolve(&file.content).text,
+                resolve(None, &file.content).text,
                 file.mode,
                 OnChange::Restart,
             ));
         }
         for (name, value) in &settings.env {
-            let resolved = scope.resolve(value);
+            let resolved = resolve(Some(name), value);
             all.needs_ca |= resolved.needs_ca;
             let env = if resolved.secrets.is_empty() { &mut all.env } else { &mut all.secret_env };
             env.insert(name.clone(), resolved.text);

@@ -37,16 +37,16 @@ pub fn retained_password(service: &Name, user: &str) -> String {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InterimLogin {
     pub service: Name,
-    user: String,
+    pub user: String,
     /// The member takes the user name from its connection. If not, only URLs change, because they have both values.
     reads_user: bool,
 }
 
 impl InterimLogin {
     /// The login that a key of a rendering's `secret_versions` stands for, if any.
-    pub fn of(key: &str, reads_user: impl FnOnce(&Name) -> bool) -> Option<Self> {
+    pub fn of(key: &str, reads_user: impl FnOnce(&Name, &str) -> bool) -> Option<Self> {
         let (service, user) = user_of(key.strip_suffix(RETAINED_SUFFIX)?)?;
-        Some(Self { reads_user: reads_user(&service), service, user: user.to_owned() })
+        Some(Self { reads_user: reads_user(&service, user), service, user: user.to_owned() })
     }
 
     /// What one part of the connection is instead of `value`.

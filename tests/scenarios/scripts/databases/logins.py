@@ -23,6 +23,10 @@ def postgres(url, **login):
     return db
 
 
+def libpq(host):
+    return postgres(f"host={host}")
+
+
 def mariadb(url):
     import pymysql
     url = urlsplit(url)

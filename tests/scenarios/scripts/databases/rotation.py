@@ -27,6 +27,9 @@ APPS = {
     "shop": app("muster/postgres:17", "/opt/patroni/bin/python", ["accounts", "cache", "files"],
                 {"postgres": "accounts.url", "postgres_pool": "accounts.pool-url", "redis": "cache.url", "s3": "files.url"},
                 {"USER_FILE": "/muster/accounts/user", "PASSWORD_FILE": "/muster/accounts/password"}),
+    # One replica, and a literal user name.
+    "wiki": app("muster/postgres:17", "/opt/patroni/bin/python", ["accounts"], {"libpq": "accounts.host"},
+                {"PGUSER": "app", "PGDATABASE": "app", "PGPASSWORD": "${uses:accounts.password}"}) | {"replicas": 1},
     "blog": app("muster/mariadb:11.8", "python3", ["rows"], {"mariadb": "rows.url"}),
 }
 
@@ -52,7 +55,7 @@ def logins():
             lab.settle()
             in_app(client, *login, in_app(client, "cat", f"/muster/{service}/url"))
         found = sql_in_accounts(COUNTS).splitlines() + run(lab.mariadb("rows"), COUNTS).splitlines()
-        assert found == [f"{name}|t|" for name in ("files", "postgres", "postgres_pool", "redis", "s3")] + ["mariadb\t1"], found
+        assert found == [f"{name}|t|" for name in ("files", "libpq", "postgres", "postgres_pool", "redis", "s3")] + ["mariadb\t1"], found
         assert not sql_in_accounts("SELECT rolname FROM pg_roles WHERE rolname ~ 'interim'")
 
 
