@@ -132,7 +132,7 @@ fn a_rotated_password_rolls_an_app_only_after_the_database_accepts_it() {
     world.run_for(Millis::seconds(60));
     let all = crate::plan::secrets::list(&world.state, None);
     let effect = &all.iter().find(|it| it.name == "pg-main/user-app").unwrap().rotation;
-    assert!(effect.contains("follows for reads-file, web, whose"), "{effect}");
+    assert!(effect.contains("follow for reads-file, web; in between, reads-file can"), "{effect}");
     let mut held = world.state.clone();
     held.services.get_mut(&name("web")).into_iter().for_each(|row| row.held = Some(row.revision));
     assert!(rotation_of(&held, &name("pg-main"), "app").unwrap_err().contains("`web`"));
@@ -140,10 +140,12 @@ fn a_rotated_password_rolls_an_app_only_after_the_database_accepts_it() {
     let rolled = recreated(&mut world, |world| {
         let kind = rotation_of(&world.state, &name("pg-main"), "app").unwrap();
         world.must(CommandKind::StartOperation { service: name("pg-main"), kind, seen: None });
+        world.run_until("the password has changed", |state| state.secrets["pg-main/user-app"].version == 2);
+        assert!(serves(&world.state, "web"));
         world.run_until("the update begins", |state| !serves(state, "web"));
         assert!(
-            world.state.secrets.keys().all(|secret| !secret.contains('@')),
-            "the old password is still in use"
+            world.state.secrets.keys().all(|secret| !secret.contains('@') || secret.ends_with("@retained")),
+            "the database has not confirmed the new password"
         );
     });
     assert_eq!(BTreeSet::from_iter(rolled), ["reads-file", "web"].map(str::to_owned).into());

@@ -109,13 +109,16 @@ fn a_literal_user_name_beside_the_password_changes_to_the_interim_user() {
     let id = rotate(&mut world, "pg-main");
     world.run_until("the password has changed", |state| state.secrets[PASSWORD].version == 2);
     for (app, text) in [
-        ("pair", r#""DB_NAME":"app","DB_USER":"muster_interim_app""#),
+        ("pair", r#""DB_USER":"muster_interim_app""#),
+        ("pair", r#""DB_NAME":"app""#),
         ("pair", r#""SMTP_USER":"app""#),
         ("pair", &format!(r#""DB_PASSWORD":"{OLD}""#)),
         ("file", r#""db__username":"muster_interim_app""#),
         ("url", &format!("postgres://muster_interim_app:{OLD}@pg-main:5432/app")),
     ] {
-        assert_eq!(having(&world.state, app, text), 2, "{app}: {text}");
+        // The host plans with the new password are not published yet.
+        let renderings = world.state.members_of(&name(app)).into_values().map(|(_, it)| json!(it.rendering));
+        assert_eq!(renderings.filter(|it| it.to_string().contains(text)).count(), 2, "{app}: {text}");
     }
     assert_eq!(world.await_end(id), OperationState::Done);
     assert_eq!(having(&world.state, "pair", r#""DB_USER":"app""#), 2);

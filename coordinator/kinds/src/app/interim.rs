@@ -21,7 +21,7 @@ pub enum UserSource {
     Replaceable,
     /// From somewhere else: the spec names only the password.
     Fixed,
-    /// The spec names no part of the connection, so the program opens the connection files itself.
+    /// The spec names no part of the login, so the program opens the connection files itself.
     Unknown,
 }
 
@@ -29,14 +29,11 @@ pub enum UserSource {
 #[must_use]
 pub fn user_source(spec: &ServiceSpec, service: &Name, user: &str) -> UserSource {
     let settings = Settings::of(spec);
-    let names_any = |text: &String| {
-        text.contains(&format!("${{uses:{service}.")) || text.contains(&format!("/muster/{service}/"))
-    };
     if reads_user(settings, service, user) {
         UserSource::Replaceable
     } else if texts(settings).any(|text| names_part(text, service, PASSWORD_PARTS)) {
         UserSource::Fixed
-    } else if texts(settings).any(names_any) {
+    } else if texts(settings).any(|text| names_url(text, service)) {
         UserSource::Replaceable
     } else {
         UserSource::Unknown
@@ -78,6 +75,17 @@ fn names_part(text: &str, service: &Name, parts: [&str; 2]) -> bool {
         text.contains(&format!("${{uses:{service}.{part}}}"))
             || text.contains(&format!("/muster/{service}/{part}"))
     })
+}
+
+/// Whether a text names a connection string of `service`, which has both the user and the password.
+fn names_url(text: &str, service: &Name) -> bool {
+    let is_url = |rest: &str| {
+        let part = rest.split(|c: char| !c.is_ascii_alphanumeric() && c != '-').next().unwrap_or_default();
+        part.contains("url") || matches!(part, "write" | "read")
+    };
+    [format!("${{uses:{service}."), format!("/muster/{service}/")]
+        .iter()
+        .any(|it| text.split(it).skip(1).any(is_url))
 }
 
 fn reads_user(settings: &Settings, service: &Name, user: &str) -> bool {
