@@ -13,6 +13,8 @@ concurrency: full-tier
 
 jobs:
   shard:
+    # Without a self-hosted runner, the jobs would wait for a day and then fail.
+    if: vars.FULL_TIER_RUNNER == 'true'
     strategy:
       fail-fast: false
       matrix:

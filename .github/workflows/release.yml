@@ -144,6 +144,7 @@ jobs:
       GH_TOKEN: ${{ github.token }}
       REGISTRY: ${{ needs.names.outputs.registry }}
     steps:
+      - uses: actions/checkout@v5
       - uses: actions/download-artifact@v7
         with:
           name: images-amd64
@@ -167,5 +168,6 @@ jobs:
         working-directory: packages
         run: |
           sha256sum muster* >SHA256SUMS
+          sed "s|^from=\$|from=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME|" ../deploy/install.sh >install.sh
           gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --draft --verify-tag \
-            --title "Muster ${GITHUB_REF_NAME#v}" --notes "CHANGELOG.md lists the changes." muster* SHA256SUMS
+            --title "Muster ${GITHUB_REF_NAME#v}" --notes "CHANGELOG.md lists the changes." muster* SHA256SUMS install.sh
