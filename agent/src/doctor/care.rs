@@ -11,9 +11,9 @@ const MESH_OVERHEAD: u32 = 80;
 /// Above this the kernel swaps out processes to keep file caches.
 const SWAPPINESS_MAX: u32 = 10;
 
-/// All checks that need files only.
-pub fn checks(root: &Path) -> Vec<Finding> {
-    vec![kernel(root), huge_pages(root), swap(root), upgrades(root)]
+/// All checks that need only files, and whether Docker has live-restore.
+pub fn checks(root: &Path, live_restore: bool) -> Vec<Finding> {
+    vec![kernel(root), huge_pages(root), swap(root), upgrades(root, live_restore)]
 }
 
 fn read(root: &Path, path: &str) -> String {
@@ -86,8 +86,11 @@ fn swap(root: &Path) -> Finding {
 }
 
 /// Unattended upgrades restart Docker at an unplanned time, on all hosts within the same hour.
-fn upgrades(root: &Path) -> Finding {
+fn upgrades(root: &Path, live_restore: bool) -> Finding {
     let check = "upgrades";
+    if live_restore {
+        return Finding::ok(check, "members keep running if an upgrade restarts Docker");
+    }
     let mut text = String::new();
     let files = fs::read_dir(root.join("etc/apt/apt.conf.d")).into_iter().flatten().flatten();
     for file in files {
@@ -108,9 +111,8 @@ fn upgrades(root: &Path) -> Finding {
     }
     Finding::warn(
         check,
-        "unattended-upgrades may restart Docker, and without live-restore all members, at any time",
-        "add `Unattended-Upgrade::Package-Blacklist { \"docker\"; \"containerd\"; \"runc\"; };` to \
-         /etc/apt/apt.conf.d/52muster, and upgrade Docker one host at a time (docs/guides/hosts.md)",
+        "unattended-upgrades may restart Docker, and with it all members, at any time",
+        r#"add {"live-restore": true} to /etc/docker/daemon.json and run `systemctl reload docker`"#,
     )
 }
 
@@ -164,7 +166,7 @@ mod tests {
             ("sys/kernel/mm/transparent_hugepage/enabled", "always [madvise] never\n"),
             ("proc/swaps", "Filename Type Size Used Priority\n"),
         ]);
-        let found = checks(good.path());
+        let found = checks(good.path(), false);
         assert!(found.iter().all(|finding| finding.verdict == Verdict::Ok), "{found:?}");
     }
 
@@ -194,7 +196,8 @@ mod tests {
     }
 
     #[test]
-    fn unattended_upgrades_must_exclude_docker() {
+    fn unattended_upgrades_need_live_restore_or_must_exclude_docker() {
+        let upgrades = |root: &Path| upgrades(root, false);
         let program = ("usr/bin/unattended-upgrade", "");
         let auto = ("etc/apt/apt.conf.d/20auto-upgrades", "APT::Periodic::Unattended-Upgrade \"1\";\n");
         let comment = (
@@ -208,10 +211,7 @@ mod tests {
         let found = upgrades(host(&[program, auto, comment]).path());
         assert_eq!(found.verdict, Verdict::Warn);
         assert_eq!(upgrades(host(&[program, auto, listed]).path()).verdict, Verdict::Ok);
-        // The single-line form that the hint suggests.
-        let remedy = found.remedy.split('`').nth(1).unwrap();
-        let as_told = ("etc/apt/apt.conf.d/52muster", remedy);
-        assert_eq!(upgrades(host(&[program, auto, as_told]).path()).verdict, Verdict::Ok, "{remedy}");
+        assert_eq!(super::upgrades(host(&[program, auto]).path(), true).verdict, Verdict::Ok, "live-restore");
         assert_eq!(upgrades(host(&[auto]).path()).verdict, Verdict::Ok, "not installed");
         let off = ("etc/apt/apt.conf.d/20auto-upgrades", "APT::Periodic::Unattended-Upgrade \"0\";\n");
         assert_eq!(upgrades(host(&[program, off]).path()).verdict, Verdict::Ok);

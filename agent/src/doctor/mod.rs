@@ -105,7 +105,7 @@ async fn findings(args: &DoctorArgs, state: &Path) -> Vec<Finding> {
     findings.push(host::disk(state));
     findings.push(encryption::check(state));
     findings.push(flush_time::flush_time(state));
-    findings.extend(care::checks(Path::new("/")));
+    findings.extend(care::checks(Path::new("/"), facts.as_ref().is_ok_and(|facts| facts.live_restore)));
     let routes = run_program("ip", &["-j", "-4", "route", "show", "default"], "").await.unwrap_or_default();
     findings.push(care::uplink(Path::new("/"), &routes, args.mesh_mtu));
     // Without nft another check has failed already.
