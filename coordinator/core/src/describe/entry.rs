@@ -29,7 +29,7 @@ pub fn review(after: &State, places: &Places, view: &mut PlanView) {
         view.warnings
             .extend(unknown.map(|host| format!("{name}: `entry.addresses` names the unknown host `{host}`")));
         if point.floating().is_none()
-            && point.dns().is_some()
+            && (point.dns().is_some() || point.has_manual_records())
             && point.all_addresses().iter().any(|it| it.is_private())
         {
             view.warnings
@@ -79,7 +79,8 @@ fn records(point: &EntryPoint<'_>) -> Vec<String> {
     if addresses.is_empty() {
         return Vec::new();
     }
-    let (mut lines, ipv6) = (Vec::new(), list(point.all_ipv6()));
+    let usable = point.all_ipv6().into_iter().filter(|it| point.entry.reached.get(it) != Some(&false));
+    let (mut lines, ipv6) = (Vec::new(), list(usable));
     let aaaa = (!ipv6.is_empty() && point.floating().is_none()).then(|| format!("AAAA {ipv6}"));
     if let Some(dns) = point.dns().filter(|_| !managed.is_empty()) {
         let more = match point.publishes_ipv6() && !ipv6.is_empty() {

@@ -118,6 +118,12 @@ impl<'a> EntryPoint<'a> {
         self.settings.ipv6 && self.dns().is_some_and(|dns| !dns.is_proxied())
     }
 
+    /// Whether the operator points the routes' names at the hosts' own addresses.
+    #[must_use]
+    pub fn has_manual_records(&self) -> bool {
+        !self.settings.entry.is_managed() && !self.is_proxied() && !self.route_names().is_empty()
+    }
+
     /// The A and AAAA records that the managed names should have now.
     #[must_use]
     pub fn records(&self) -> BTreeSet<IpAddr> {

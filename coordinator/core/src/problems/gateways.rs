@@ -101,10 +101,12 @@ checks!(
     }
 
     fn ipv6_unreached(platform: &Platform<'_>, found: &mut Found) {
-        for EntryPoint { name, entry, settings, .. } in EntryPoint::all(platform.state) {
+        for point in EntryPoint::all(platform.state) {
+            let EntryPoint { name, entry, settings, .. } = point;
+            let verb = if point.has_manual_records() { "must get" } else { "gets" };
             for (address, _) in entry.reached.iter().filter(|(_, is_reached)| !**is_reached) {
                 let summary = format!(
-                    "{name}: [{address}]:{} gets no AAAA record until another host reaches it",
+                    "{name}: [{address}]:{} {verb} no AAAA record until another host reaches it",
                     settings.https_port
                 );
                 found

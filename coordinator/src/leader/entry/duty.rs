@@ -154,11 +154,9 @@ fn ipv6(state: &State, point: &EntryPoint<'_>) -> Option<Wanted> {
     let serving =
         point.members().filter(|row| serves(state, row)).filter_map(|row| point.ipv6_of(&row.host).first());
     let port = point.settings.https_port;
-    point.publishes_ipv6().then(|| Wanted::Ipv6 {
-        port,
-        serving: serving.copied().collect(),
-        all: point.all_ipv6(),
-    })
+    let all = point.all_ipv6();
+    let is_listed = point.publishes_ipv6() || point.has_manual_records() && !all.is_empty();
+    is_listed.then(|| Wanted::Ipv6 { port, serving: serving.copied().collect(), all })
 }
 
 fn assignment(state: &State, point: &EntryPoint<'_>) -> Option<Wanted> {
