@@ -112,14 +112,6 @@ impl Archive {
         })
     }
 
-    /// An image of this machine's Docker Engine; `docker` knows which engine is meant.
-    ///
-    /// # Errors
-    /// `docker save` fails.
-    pub fn saved(name: &str) -> Result<Self> {
-        Self::of_file(save(name, None)?).with_context(|| format!("docker save {name}"))
-    }
-
     /// Reads and hashes an archive.
     ///
     /// # Errors

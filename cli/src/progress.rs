@@ -104,6 +104,13 @@ impl Progress {
         self.show(at, about, tone, text);
     }
 
+    /// The latest line of a program's output. Outside a terminal, it is printed only with `--verbose`.
+    pub fn log(&mut self, at: Timestamp, about: &str, line: &str) {
+        if self.is_live() || self.console.verbose {
+            self.show(at, about, Tone::Plain, line);
+        }
+    }
+
     /// As [`Self::say`], and [`Self::say_once`] does not repeat it.
     pub fn say_and_remember(&mut self, at: Timestamp, about: &str, text: &str) {
         self.said.insert((about.to_owned(), text.to_owned()));

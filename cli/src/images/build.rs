@@ -5,11 +5,11 @@ use std::net::{IpAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use muster_model::ids::Name;
 use muster_model::image::pin::PINS_FEATURE;
 use muster_model::image::query::ImagePlan;
-use muster_model::image::{HostImagesView, PushState};
+use muster_model::image::{HostImagesView, PushState, PushView};
 use muster_model::spec::{ImageSettings, Span};
 use muster_model::time::Millis;
 use muster_model::view::{HostView, Liveness};
@@ -21,6 +21,7 @@ use super::schedule::{self, Site};
 use super::transfer::{self, Target};
 use super::{docker, lookup};
 use crate::archive::Archive;
+use crate::archive::image::Image;
 use crate::client::{CALL_RETRY, Client, decode};
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
@@ -202,10 +203,12 @@ impl<'a> Builder<'a> {
     async fn build_here(&self, recipe: &Recipe, hosts: &[&HostView]) -> Result<()> {
         progress::note(self.console, &format!("Building {} with this machine's Docker", recipe.image()));
         docker::build(self.console, recipe, &self.options).await?;
-        let image = recipe.image();
-        let archive = tokio::task::spawn_blocking(move || Archive::saved(image)).await??;
+        let (image, names) = (Image::in_docker(recipe.image(), None).await?, [recipe.image().to_owned()]);
         let hosts = hosts.iter().map(|host| host.name.clone()).collect();
-        self.send(&archive, &Target { hosts, timeout: TIMEOUT, build: None, brief: true }).await
+        let target = Target { hosts, timeout: TIMEOUT, build: None, brief: true };
+        let _turn = self.transfers.acquire().await?;
+        let sent = Box::pin(transfer::send_layers(self.client, self.console, image, &names, &target)).await?;
+        require_one_host(&sent.view, &target)
     }
 
     async fn all_on_hosts(&self, recipes: &[&Recipe], hosts: &[&HostView]) -> Result<()> {
@@ -228,17 +231,28 @@ impl<'a> Builder<'a> {
         }
         // The largest builds, which went to the hosts with the most memory, start first.
         sites.sort_by_key(|site| std::cmp::Reverse(site.free_mib));
-        let builds =
-            schedule::assign(recipes, &sites).into_iter().zip(sites).map(|(queue, mut site)| async move {
-                for recipe in queue {
-                    self.outcome(
-                        recipe,
-                        self.build_on_host(recipe, &mut site, &hosts[0].facts.architecture).await,
-                    )?;
+        let (architecture, can_retry) = (&hosts[0].facts.architecture, sites.len() > 1);
+        let queues = schedule::assign(recipes, &sites);
+        let attempts = queues.into_iter().zip(&mut sites).map(|(mut queue, site)| async move {
+            while let Some(recipe) = queue.first().filter(|_| can_retry) {
+                if let Err(error) = self.build_on_host(recipe, site, architecture).await {
+                    progress::note(self.console, &format!("{error:#}\nTrying another host"));
+                    break;
                 }
-                anyhow::Ok(())
-            });
-        try_join_all(builds).await.map(drop)
+                queue.remove(0);
+            }
+            queue
+        });
+        // A registry's rate limit, a full disk and a lack of memory affect one host.
+        let left = join_all(attempts).await;
+        for (failed, queue) in left.iter().enumerate() {
+            let other = (0..left.len()).min_by_key(|at| (*at == failed, !left[*at].is_empty()));
+            for recipe in queue {
+                let site = &mut sites[other.unwrap_or(failed)];
+                self.outcome(recipe, self.build_on_host(recipe, site, architecture).await)?;
+            }
+        }
+        Ok(())
     }
 
     async fn sites(&self, hosts: &[&HostView]) -> Result<Vec<Site>> {
@@ -266,33 +280,29 @@ impl<'a> Builder<'a> {
             let archive = Archive::of_context(recipe.context(architecture)?, recipe.image())?;
             let needs = serde_json::to_vec(&recipe.needs(&self.options, &self.settings.mirrors))?.into();
             let build = Some(ImageBuild { needs, ..recipe.options(&self.options) });
-            self.send(
-                &archive,
-                &Target { hosts: vec![site.host.clone()], timeout: TIMEOUT, build, brief: true },
-            )
-            .await?;
+            let target = Target { hosts: vec![site.host.clone()], timeout: TIMEOUT, build, brief: true };
+            let _turn = self.transfers.acquire().await?;
+            require_one_host(&transfer::send(self.client, self.console, &archive, &target).await?, &target)?;
             site.images.push(recipe.image().to_owned());
         }
         Ok(())
     }
+}
 
-    /// One host with the image is enough: the others get a copy when they can take it.
-    async fn send(&self, archive: &Archive, target: &Target) -> Result<()> {
-        let _turn = self.transfers.acquire().await?;
-        let view = transfer::send(self.client, self.console, archive, target).await?;
-        if view.hosts.iter().any(|host| host.state != PushState::Failed) {
-            return Ok(());
-        }
-        let reasons: Vec<String> =
-            view.hosts.iter().map(|host| format!("{}: {}", host.host, host.text)).collect();
-        let reasons = reasons.join("\n  ");
-        let (what, hint) = match target.build {
-            Some(_) => ("build", docker::build_hint(&reasons)),
-            None => ("push", "fix the cause, then run the command again"),
-        };
-        let message = format!("the {what} of {} failed:\n  {reasons}", view.names.join(", "));
-        Err(Failure::new(Exit::Error, message).hint(hint).into())
+/// One host with the image is enough: the others get a copy when they can take it.
+fn require_one_host(view: &PushView, target: &Target) -> Result<()> {
+    if view.hosts.iter().any(|host| host.state != PushState::Failed) {
+        return Ok(());
     }
+    let reasons: Vec<String> =
+        view.hosts.iter().map(|host| format!("{}: {}", host.host, host.text)).collect();
+    let reasons = reasons.join("\n  ");
+    let (what, hint) = match target.build {
+        Some(_) => ("build", docker::build_hint(&reasons)),
+        None => ("push", "fix the cause, then run the command again"),
+    };
+    let message = format!("the {what} of {} failed:\n  {reasons}", view.names.join(", "));
+    Err(Failure::new(Exit::Error, message).hint(hint).into())
 }
 
 /// Whether a host that can build has one of this machine's addresses.

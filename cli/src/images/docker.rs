@@ -4,18 +4,18 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use muster_model::image::extends_own_image;
-use muster_model::time::Timestamp;
 use muster_proto::control::ImageBuild;
 use tokio::process::Command;
 
 use super::recipes::Recipe;
+use crate::age::now;
 use crate::console::Console;
 use crate::exit::{Exit, Failure};
-use crate::output::{Tone, clean};
+use crate::output::clean;
 use crate::progress::{self, Progress};
 
 /// Longest wait for `docker version`.
@@ -103,6 +103,12 @@ pub async fn load_option() -> Option<String> {
     succeeds(&["build", "--load", "--help"]).await.then(|| "--load".to_owned())
 }
 
+/// Selects the engine's own builder. The other drivers of buildx do not see local images, and would pull a recipe's parent.
+async fn builder_option() -> Option<String> {
+    let option = format!("--builder={}", query(&["context", "inspect"], "{{.Name}}").await?);
+    succeeds(&["build", &option, "--help"]).await.then_some(option)
+}
+
 async fn succeeds(arguments: &[&str]) -> bool {
     let mut docker = Command::new("docker");
     docker.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
@@ -118,6 +124,7 @@ async fn build_one(console: &Console, recipe: &Recipe, options: &ImageBuild) -> 
         arguments.extend((!extends_own_image(options.arguments.values())).then(|| "--pull".to_owned()));
     }
     arguments.extend(load_option().await);
+    arguments.extend(builder_option().await);
     arguments.push("-".to_owned());
     let architecture = architecture().await.context("Docker is not responding on this machine")?;
     run(console, recipe.image(), &arguments, Some(recipe.context(&architecture)?), build_hint).await
@@ -158,7 +165,7 @@ pub(crate) async fn run(
             let line: String =
                 clean(without_colours(&String::from_utf8_lossy(&line)).trim()).chars().take(200).collect();
             if !line.is_empty() {
-                progress.update(now(), &title, Tone::Plain, &line.chars().take(100).collect::<String>());
+                progress.log(now(), &title, &line.chars().take(100).collect::<String>());
                 last.push_back(line);
                 last.drain(..last.len().saturating_sub(LAST_LINES));
             }
@@ -177,11 +184,6 @@ pub(crate) async fn run(
 /// Docker's classic builder colours its steps' standard error even in a pipe.
 fn without_colours(line: &str) -> String {
     line.replace("\x1b[91m", "").replace("\x1b[0m", "")
-}
-
-fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

@@ -279,7 +279,8 @@ impl<'a> Run<'a> {
 
     fn show(&mut self, view: &PushView) {
         let waited_for = view.hosts.iter().any(|host| !host.state.is_final());
-        if view.received > 0 && waited_for {
+        // A build's context is small, and its progress is the build's own.
+        if view.received > 0 && waited_for && self.target.build.is_none() {
             let text = if view.received < view.bytes {
                 format!("{} % of {} MiB sent", percent(view.received, view.bytes), view.bytes >> 20)
             } else {
@@ -290,7 +291,9 @@ impl<'a> Run<'a> {
         for host in &view.hosts {
             let (tone, text) = match host.state {
                 PushState::Loading if self.target.build.is_some() => {
-                    (Tone::Plain, format!("building: {}", host.text))
+                    let (now, about) = (Timestamp(self.client.now_ms()), self.title(host.host.as_str()));
+                    self.progress.log(now, &about, &format!("building: {}", host.text));
+                    continue;
                 }
                 // The caller reports failures, and a brief transfer has nothing to say before it starts.
                 PushState::Asked | PushState::Wanted | PushState::Failed if self.target.brief => continue,
@@ -301,11 +304,19 @@ impl<'a> Run<'a> {
     }
 
     fn say(&mut self, about: &str, tone: Tone, text: &str) {
+        let (now, about) = (Timestamp(self.client.now_ms()), self.title(about));
         if self.target.brief {
-            let about = format!("{} on {about}", self.archive.names.join(", "));
-            self.progress.update(Timestamp(self.client.now_ms()), &about, tone, text);
+            self.progress.update(now, &about, tone, text);
         } else {
-            self.progress.show(Timestamp(self.client.now_ms()), about, tone, text);
+            self.progress.show(now, &about, tone, text);
+        }
+    }
+
+    fn title(&self, about: &str) -> String {
+        if self.target.brief {
+            format!("{} on {about}", self.archive.names.join(", "))
+        } else {
+            about.to_owned()
         }
     }
 }

@@ -259,10 +259,11 @@ pub fn host_build(platform: &Platform) -> Result<Value> {
     hosts.iter().try_for_each(remove)?;
     let mut mirror = std::process::Command::new(platform.testbed.config().bin_dir.join("testbed"));
     ensure!(mirror.args(["hub-mirror"]).status()?.success(), "no Docker Hub mirror");
-    let failed = platform.cli.output(&["image", "build", "busybox", "--host", first.name()])?;
+    let failed = platform.cli.output(&["image", "build", "busybox"])?;
     let said = String::from_utf8_lossy(&failed.stderr);
+    let tried = BTreeSet::from_iter(said.lines().filter(|line| line.starts_with("Building ")));
     ensure!(
-        failed.status.code() == Some(1) && said.contains("build needs"),
+        failed.status.code() == Some(1) && said.contains("build needs") && tried.len() == 2,
         "a build without its base: {said}"
     );
     let registry = platform.testbed.registry(5001, Some(("ci", PASSWORD)))?;
