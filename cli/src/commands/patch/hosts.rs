@@ -17,7 +17,6 @@ use crate::provision::machines::{self, Machine};
 use crate::provision::{self, checks};
 
 const ENGINES: [&str; 3] = ["docker.io", "docker-ce", "moby-engine"];
-const RUNTIMES: [&str; 3] = ["containerd", "containerd.io", "moby-containerd"];
 
 impl Patch<'_> {
     /// Returns the hosts with something to do, each with its position in the report.
@@ -106,10 +105,6 @@ impl Patch<'_> {
         // A timer can have refreshed the package lists since the survey.
         let changes = simulate(machine).await?.changes;
         require_supported_docker(name, &changes)?;
-        // Debian's packages leave the old daemons running.
-        if changes.iter().any(|it| ENGINES.iter().chain(&RUNTIMES).any(|name| it.package == *name)) {
-            remote.run("request a reboot", "touch /run/reboot-required").await?;
-        }
         app.console.note(format!("Upgrading the packages of {name}"));
         apt(machine, "install", "upgrade the packages").await?;
         if !simulate(machine).await?.summary.reboot {

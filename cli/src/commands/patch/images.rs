@@ -28,11 +28,22 @@ pub fn item(view: &OwnImageView, now: Timestamp) -> Item {
 }
 
 impl Patch<'_> {
-    /// `items` has one entry for each of `images`.
-    pub(super) async fn patch_images(&self, images: &[OwnImageView], items: &mut [Item]) -> Result<()> {
+    /// `items` has one entry for each of `images`. The inner error is a failed build, which has changed no service.
+    pub(super) async fn patch_images(
+        &self,
+        images: &[OwnImageView],
+        items: &mut [Item],
+    ) -> Result<Result<()>> {
         let recipes = self.recipes(images, items).await?;
         let local = join_all(recipes.iter().map(|recipe| docker::image_id(recipe.image()))).await;
-        let result = Box::pin(self.build_and_roll_out(&recipes, items)).await;
+        let built = Box::pin(self.build(&recipes)).await;
+        let result = if built.is_ok() {
+            Box::pin(self.roll_out_changed(&recipes, items)).await
+        } else {
+            let is_rebuilt = |item: &&mut Item| item.image.as_ref().is_some_and(|it| is_among(&recipes, it));
+            items.iter_mut().filter(is_rebuilt).for_each(|item| item.set(Outcome::Skipped, "a build failed"));
+            Ok(())
+        };
         // A new service must not get a build that none has run.
         let is_unused = |image: &str| {
             let mut users = items.iter().filter(|item| item.image.as_deref() == Some(image));
@@ -48,7 +59,7 @@ impl Patch<'_> {
             }
             Ok(())
         };
-        result.and(restored.await)
+        result.and(restored.await).map(|()| built)
     }
 
     /// An image without packages has nothing to compare, so it is rebuilt only when it is old.
@@ -68,12 +79,16 @@ impl Patch<'_> {
         Ok(wanted)
     }
 
-    async fn build_and_roll_out(&self, recipes: &[&Recipe], items: &mut [Item]) -> Result<()> {
+    async fn build(&self, recipes: &[&Recipe]) -> Result<()> {
         let (client, console) = (&self.client, &self.app.console);
         let settings = lookup::of_own(client, Vec::new()).await.settings;
         let mut builder = Builder::new(client, console, &settings);
         builder.options.no_cache = true;
-        builder.build(recipes).await.context("nothing was rolled out")?;
+        builder.build(recipes).await.context("no image was rolled out")
+    }
+
+    async fn roll_out_changed(&self, recipes: &[&Recipe], items: &mut [Item]) -> Result<()> {
+        let (client, console) = (&self.client, &self.app.console);
         let mut changed = Vec::new();
         for item in
             items.iter_mut().filter(|item| item.image.as_ref().is_some_and(|image| is_among(recipes, image)))

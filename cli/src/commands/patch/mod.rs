@@ -68,12 +68,12 @@ impl Patch<'_> {
             hosts.len()
         );
         app.confirm(risk, &question)?;
-        Box::pin(self.patch_images(&images, &mut report.images)).await?;
+        let built = Box::pin(self.patch_images(&images, &mut report.images)).await?;
         let upgrades = Box::pin(async {
             for (index, machine) in &hosts {
                 self.patch_host(machine, &mut report.hosts[*index]).await?;
             }
-            Ok(())
+            built
         });
         let result = until_interrupted(upgrades).await;
         self.end_maintenance().await?;

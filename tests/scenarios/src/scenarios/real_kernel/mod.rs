@@ -9,6 +9,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use muster_model::view::EventView;
 use muster_testbed::Host;
 
 use crate::clock::{step, wait};
@@ -77,4 +78,18 @@ fn reboot(host: &Host) -> Result<()> {
         ensure!(boot()? != before, "it is still running");
         Ok(())
     })
+}
+
+/// Prints the events during a pause of `gap` milliseconds, and shortly before it.
+fn print_events(platform: &Platform, start: u64, gap: u64) -> Result<()> {
+    let events: Vec<EventView> = platform.cli.json(&["events", "--tail", "1000"])?;
+    for event in events.iter().filter(|it| (start - 3_000..start + gap).contains(&it.at.0)) {
+        println!(
+            "    {:>6} ms  {}: {}",
+            event.at.0.cast_signed() - start.cast_signed(),
+            event.about,
+            event.text
+        );
+    }
+    Ok(())
 }

@@ -7,7 +7,7 @@ use muster_model::view::Scheduling;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::{machine, move_primary, script};
+use super::{machine, move_primary, print_events, script};
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::all_engines::platform::{end, wait_whole, whole, writers};
@@ -17,6 +17,7 @@ use crate::scenarios::waiting::site::{Site, Store};
 
 const OFFER: &str = include_str!("offer.sh");
 const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
+const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/libc.so.6";
 const REPORTED: Duration = Duration::from_secs(120);
 
 struct Operator<'a> {
@@ -25,7 +26,7 @@ struct Operator<'a> {
     host: Host,
 }
 
-/// A newer PostgreSQL, and a host package that needs a reboot.
+/// A newer PostgreSQL, and a host package that replaces a library without asking for a reboot.
 pub fn installs(platform: &Platform, site: &Site<'_>, spec: &str) -> Result<Value> {
     let operator = Operator::new(platform)?;
     let switchover = under_load(platform, site, || {
@@ -34,7 +35,7 @@ pub fn installs(platform: &Platform, site: &Site<'_>, spec: &str) -> Result<Valu
     })?;
     operator.offer_postgres(spec, "+test1")?;
     operator.offer("sample 1 true; dpkg -i package.deb")?;
-    operator.offer("sample 2 'touch /run/reboot-required'")?;
+    operator.offer(&format!("sample 2 'cp -a {LIBRARY} {LIBRARY}.new; mv {LIBRARY}.new {LIBRARY}'"))?;
     let boot = script(&operator.host, BOOT)?;
     operator.patch("--check", 2, "security updates: 1")?;
     wait("the agent's report", REPORTED, || {
@@ -58,6 +59,20 @@ pub fn installs(platform: &Platform, site: &Site<'_>, spec: &str) -> Result<Valu
     // The pause of a switchover varies by this factor on the virtual machine.
     ensure!(patch <= 2 * switchover, "writes paused for {patch} ms, and for {switchover} ms in a switchover");
     Ok(json!({ "switchover_gap_ms": switchover, "patch_gap_ms": patch }))
+}
+
+/// A failed build does not keep the host from its update.
+pub fn without_images(platform: &Platform, spec: &str) -> Result<Value> {
+    let operator = Operator::new(platform)?;
+    let base = format!("{}:5001/absent:13", operator.host.address());
+    let images = json!({ "build_args": { "DEBIAN_13_IMAGE": base } });
+    operator.project.write("platform.yaml", &format!("{spec}images: {images}\n"))?;
+    operator.project.admin("apply platform.yaml", 0, "")?;
+    operator.offer("other 1 true; dpkg -i package.deb")?;
+    operator.offer("other 2 true")?;
+    operator.patch("--only postgres-17", 1, "no image was rolled out")?;
+    ensure!(script(&operator.host, "dpkg-query -W other")? == "other\t2", "the host is not patched");
+    Ok(Value::Null)
 }
 
 /// An unsupported Docker, a PostgreSQL that does not start, and a host package that cannot be configured.
@@ -106,6 +121,10 @@ fn under_load(platform: &Platform, site: &Site<'_>, act: impl FnOnce() -> Result
     let [lines] = site.appending([Store::Volume], act)?;
     let stored = site.lines(Store::Volume)?;
     ensure!(lines.iter().all(|line| stored.contains(line)), "the app has lost lines");
+    for (_, writer) in &writers {
+        let pauses = Vec::from_iter(writer.acknowledged()?.windows(2).map(|it| (it[1] - it[0], it[0])));
+        pauses.into_iter().max().map(|(gap, start)| print_events(platform, start, gap)).transpose()?;
+    }
     end(writers, &[])?["db"]["max_gap_ms"].as_u64().context("no gap")
 }
 

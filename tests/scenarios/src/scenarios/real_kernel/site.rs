@@ -5,11 +5,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use muster_model::view::EventView;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::{PATIENCE, TIMINGS, drills, machine, move_primary, patch, reboot, script};
+use super::{PATIENCE, TIMINGS, drills, machine, move_primary, patch, print_events, reboot, script};
 use crate::cases;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
@@ -42,7 +41,7 @@ pub fn run(platform: &Platform) -> Result<Value> {
     step("apply", || platform.apply(&spec))?;
     let site = Site::at(platform, address, Client::of_platform(platform)?)?;
     let trial = Trial { platform, host, address, site, spec };
-    let all: [(&str, &dyn Fn() -> Result<Value>); 13] = [
+    let all: [(&str, &dyn Fn() -> Result<Value>); 14] = [
         ("backup", &|| trial.backup()),
         ("memory-limit", &|| trial.memory_limit()),
         ("blocked-log", &|| trial.blocked_log()),
@@ -55,6 +54,7 @@ pub fn run(platform: &Platform) -> Result<Value> {
         ("stop-docker", &|| drills::run(platform, "db", "stop-docker", 20)),
         ("stop-agent", &|| drills::run(platform, "db", "stop-agent", 20)),
         ("patch", &|| trial.gather().and_then(|()| patch::installs(platform, &trial.site, &trial.spec))),
+        ("patch-build-fails", &|| patch::without_images(platform, &trial.spec)),
         ("patch-broken", &|| patch::stops(platform, &trial.site, &trial.spec)),
     ];
     cases::run(&all)
@@ -228,15 +228,7 @@ impl Trial<'_> {
             (self.site.lines(Store::Volume)?, self.site.take_kept_lines()?.unwrap_or_default());
         let gap = lines.windows(2).map(|pair| (pair[1] - pair[0], pair[0])).max();
         let (gap, start) = gap.context("the site has not served")?;
-        let events: Vec<EventView> = self.platform.cli.json(&["events", "--tail", "1000"])?;
-        for event in events.iter().filter(|it| (start - 3_000..start + gap).contains(&it.at.0)) {
-            println!(
-                "    {:>6} ms  {}: {}",
-                event.at.0.cast_signed() - start.cast_signed(),
-                event.about,
-                event.text
-            );
-        }
+        print_events(self.platform, start, gap)?;
         lines.retain(|line| !stored.contains(line));
         ensure!(lines.iter().all(|line| kept.contains(line)), "lines are lost: {lines:?}");
         Ok(json!({ "left_behind": lines.len(), "site_gap_ms": gap, "engines": end(writers, &[])? }))
