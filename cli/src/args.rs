@@ -75,6 +75,7 @@ Define
   init         Print a commented spec to start from
   import       Bring in a Compose project, a PostgreSQL database or a Redis dump
   catalog      List or describe the programs that a spec can name as a kind
+  check        Validate a spec without a platform, and show its placement
   plan         Show what a spec would change, without changing anything
   apply        Apply a spec and wait until all services are healthy
   deploy       Build apps and roll them out
@@ -202,6 +203,17 @@ pub enum Command {
     /// List and describe the programs of the catalog
     #[command(subcommand)]
     Catalog(CatalogCommand),
+    /// Validate a spec without a platform, and show its placement
+    ///
+    /// Plans the spec on empty hosts, shows what the loss of each would stop, and lists what needs a platform to be checked.
+    /// Exit code 0: it fits. 3: it would be refused. 1: the spec is invalid.
+    Check {
+        /// Spec file; `-` reads standard input. ${NAME} is replaced from the environment; $${NAME} gives a literal ${NAME}
+        file: String,
+        /// The hosts to assume, such as 5 or 3x8GiB. By default those of the spec's `sized_for`, or three with 4GiB
+        #[arg(long, value_name = "COUNT[xMEMORY]")]
+        hosts: Option<String>,
+    },
     /// Show what a spec would change, without changing anything
     ///
     /// Exit code 0: nothing would change. 2: something would. 3: it would be refused. 1: the spec is invalid.

@@ -7,6 +7,7 @@ mod audit;
 mod backup;
 mod ca;
 mod catalog;
+mod check;
 mod conn;
 mod context;
 mod coordinator;
@@ -94,6 +95,7 @@ pub async fn run(app: &App, command: Command) -> Result<Exit> {
         Command::Platform(command) => platform::run(app, command).await,
         Command::Operator(command) => operator::run(app, command).await,
         Command::Catalog(command) => catalog::run(app, command),
+        Command::Check { file, hosts } => check::run(app, &file, hosts.as_deref()),
         Command::Plan { file, scope } => plan::run(app, &file, &scope).await,
         Command::Apply(args) => Box::pin(apply::run(app, &args)).await,
         Command::Deploy(args) => Box::pin(deploy::run(app, &args)).await,

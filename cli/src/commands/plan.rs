@@ -93,10 +93,17 @@ pub fn decode_plan(console: &Console, file: &SpecFile, reply: &PlanReply) -> Res
     if found.is_empty() {
         return decode_json(&reply.plan);
     }
-    if console.is_json() {
-        console.json(&serde_json::json!({ "code": INVALID_SPEC, "diagnostics": found }))?;
+    Err(invalid(console, file, &found))
+}
+
+/// The error for an invalid spec. With JSON output, it also prints the diagnostics.
+pub fn invalid(console: &Console, file: &SpecFile, found: &[Diagnostic]) -> anyhow::Error {
+    if console.is_json()
+        && let Err(error) = console.json(&serde_json::json!({ "code": INVALID_SPEC, "diagnostics": found }))
+    {
+        return error;
     }
-    Err(Failure::invalid_file(diagnostics::render(file, &found, console.err_paint)).into())
+    Failure::invalid_file(diagnostics::render(file, found, console.err_paint)).into()
 }
 
 /// The error for a plan that has refusals.

@@ -21,7 +21,7 @@ pub use disk::host;
 pub use explain::{explanation, losses};
 pub use muster_model::view::labels::{CREATING, STOPPED, member_state, operation_word, ready_members};
 pub use operations::{operation_name, operation_title, operations};
-pub use plan::{changes, plan};
+pub use plan::{changes, findings as plan_findings, plan};
 pub use platform::{hosts, platform, stale_heading};
 pub use service::{members, service};
 pub use updates::{package_changes, update_table, updates};

@@ -14,6 +14,13 @@ pub fn plan(view: &PlanView, paint: Paint) -> String {
     } else {
         text.push_str(&format!("{}\n", count(&view.changes)));
     }
+    text + &findings(view, paint)
+}
+
+/// The part of a plan that follows its changes.
+#[must_use]
+pub fn findings(view: &PlanView, paint: Paint) -> String {
+    let mut text = String::new();
     section(&mut text, paint, "Placement", view.placement.iter().map(|line| clean(line)));
     section(
         &mut text,

@@ -1,4 +1,5 @@
 //! Integration tests of the CLI.
 
+mod check;
 mod control;
 mod import;

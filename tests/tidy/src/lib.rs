@@ -31,7 +31,10 @@ pub const DIRECTIONS: &[(&str, &[&str])] = &[
     ),
     ("muster-agent", &["muster-model", "muster-proto", "muster-runtime"]),
     ("muster-writer", &[]),
-    ("muster-cli", &["muster-model", "muster-proto", "muster-runtime", "muster-spec", "muster-ui"]),
+    (
+        "muster-cli",
+        &["muster-core", "muster-model", "muster-proto", "muster-runtime", "muster-spec", "muster-ui"],
+    ),
     ("muster-ui", &["muster-model"]),
     ("muster-sim", &["muster-model", "muster-core", "muster-agent", "muster-spec"]),
 ];

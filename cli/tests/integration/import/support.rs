@@ -1,22 +1,13 @@
 //! Runs `muster import compose` on files in a temporary directory, and plans its output with the core.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command as Process, Output};
-use std::sync::Arc;
 
 use muster_cli::output::Paint;
 use muster_cli::spec_file::SpecFile;
-use muster_core::apply::apply;
-use muster_core::kinds;
-use muster_core::placement::ports;
-use muster_core::review::dry_run;
-use muster_core::spec::spec_file;
-use muster_core::state::command::{Command, CommandKind, HostRegistration, LogMeta};
-use muster_core::state::format::STATE_FORMAT;
-use muster_core::state::{Liveness, State};
-use muster_model::ids::{BootId, HostId, Name};
-use muster_model::observed::HostFacts;
+use muster_core::review::offline::{self, Hosts};
+use muster_core::spec::validate::validate_spec;
+use muster_model::spec::Size;
 use muster_model::time::Timestamp;
 use serde_json::Value;
 
@@ -74,7 +65,7 @@ pub fn import_in(directory: &Path, arguments: &str) -> Import {
     let text = json["spec"].as_str().unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();
-    let (spec, _) = plan(file.path()).unwrap_or_else(|problems| panic!("{problems}\n{text}"));
+    let spec = plan(file.path()).unwrap_or_else(|problems| panic!("{problems}\n{text}"));
     Import { printed: json.to_string(), spec, json }
 }
 
@@ -127,77 +118,15 @@ impl Import {
     }
 }
 
-/// What `muster plan` does with a file on three empty hosts: the spec and the warnings, or why it is not accepted.
-pub fn plan(path: &Path) -> Result<(Value, Vec<String>), String> {
+/// What `muster plan` does with a file on three empty hosts: the spec, or why it is not accepted.
+fn plan(path: &Path) -> Result<Value, String> {
     let file =
         SpecFile::read(path.to_str().unwrap(), Paint::new(false)).map_err(|error| error.to_string())?;
-    let parsed = spec_file::parse(&file.filled).map_err(|found| format!("{found:?}"))?;
-    let (spec, places) = (Arc::new(parsed.spec), parsed.places);
-    let mut problems = Vec::new();
-    for (name, service) in &spec.services {
-        let found = kinds::kind(service.kind.as_str()).unwrap().validate(name, service, &spec);
-        problems.extend(found.iter().map(|problem| format!("{name}: {problem:?}")));
-    }
-    if !problems.is_empty() {
-        return Err(problems.join("\n"));
-    }
-    let view = dry_run::plan(&three_hosts(&spec.platform), &spec, &places, NOW, &[]);
-    let refusals =
-        [ports::clashes(&spec, &places), kinds::gateway::validate::all(&spec, &places), view.refusals]
-            .concat();
-    if refusals.is_empty() {
-        Ok((serde_json::to_value(&*spec).unwrap(), view.warnings))
+    let parsed = validate_spec(&file.filled).map_err(|found| format!("{found:?}"))?;
+    let view = offline::plan(&parsed, Hosts { count: None, memory: Some(Size(8 << 30)) }, NOW)?;
+    if view.refusals.is_empty() {
+        Ok(serde_json::to_value(&parsed.spec).unwrap())
     } else {
-        Err(format!("{refusals:?}"))
+        Err(format!("{:?}", view.refusals))
     }
-}
-
-fn three_hosts(platform: &Name) -> State {
-    let mut commands = vec![
-        CommandKind::Init { id: "f00d".to_owned(), name: platform.clone() },
-        CommandKind::RaiseFormat { to: STATE_FORMAT },
-    ];
-    for number in 1..=3 {
-        let (host, boot) = (HostId::new(format!("{number:016x}")).unwrap(), BootId("boot".to_owned()));
-        let features = [
-            muster_model::image::pin::PINS_FEATURE,
-            muster_model::plan::OPTIONS_FEATURE,
-            muster_model::plan::LINKS_FEATURE,
-        ];
-        let facts = HostFacts {
-            cpu_millis: 4_000,
-            memory_bytes: 8 << 30,
-            mesh_key: format!("key-{number}"),
-            features: features.map(str::to_owned).to_vec(),
-            ..HostFacts::default()
-        };
-        commands.extend([
-            CommandKind::RegisterHost(HostRegistration {
-                id: host.clone(),
-                name: Name::new(format!("h{number}")).unwrap(),
-                address: format!("203.0.113.{number}").parse().unwrap(),
-                zone: format!("zone-{number}"),
-                labels: BTreeMap::new(),
-                key_digest: String::new(),
-            }),
-            CommandKind::HostLiveness {
-                host: host.clone(),
-                liveness: Liveness::Up,
-                boot: Some(boot.clone()),
-            },
-            CommandKind::HostFacts {
-                host,
-                boot,
-                facts: Arc::new(facts),
-                engine: (true, NOW),
-                conditions: Vec::new(),
-            },
-        ]);
-    }
-    let mut state = State::default();
-    for command in commands {
-        let meta = LogMeta { index: state.index.next(), at: NOW };
-        apply(&mut state, &Command::internal(command), meta).unwrap();
-    }
-    state
 }

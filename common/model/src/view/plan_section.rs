@@ -38,6 +38,10 @@ impl PlanSection {
     pub const SCHEDULED_DRILLS: Topic = ("scheduled-drills", "Scheduled drills");
     /// Services that are held until an external secret is set.
     pub const SECRETS_NOT_SET: Topic = ("secrets-not-set", "Waiting for secrets");
+    /// The hosts on which `muster check` has planned.
+    pub const ASSUMED_HOSTS: Topic = ("assumed-hosts", "Assumed hosts (see `sized_for` and --hosts)");
+    /// What `muster check` cannot know.
+    pub const NOT_CHECKED: Topic = ("not-checked", "Not checked");
 }
 
 impl PlanView {

@@ -11,6 +11,7 @@ pub mod image_review;
 pub mod job_fit;
 pub mod kept_directory;
 pub mod major_upgrade;
+pub mod offline;
 pub mod platform_export;
 pub mod refusals;
 pub mod restore;

@@ -55,6 +55,6 @@ fn lacks(host: &Host, sized: &SizedFor) -> Vec<String> {
     [cpus, memory, bytes("disk", host.facts.disk_bytes, sized.disk)].into_iter().flatten().collect()
 }
 
-fn gigabytes(bytes: u64) -> String {
+pub fn gigabytes(bytes: u64) -> String {
     format!("{:.1} GB", bytes as f64 / 1e9).replace(".0 ", " ")
 }
