@@ -14,8 +14,11 @@ use muster_model::image::pin::ImageConfig;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use crate::container::pace::CpuShare;
+
 const BUFFER: usize = 64 * 1024;
-/// Free space is checked for this many bytes at a time, because a layer's size is unknown until it is decompressed.
+/// Free space is checked for this many bytes at a time, because a layer's size is unknown until it is decompressed. They are
+/// then flushed, so that a database's fsync does not wait behind the whole image.
 const RESERVE: u64 = 8 << 20;
 
 /// The configuration in a layered archive.
@@ -77,7 +80,7 @@ impl Configuration {
     ) -> Result<Ids> {
         let mut input = tar::Archive::new(File::open(archive)?);
         let mut entries = input.entries_with_seek()?.raw(true);
-        let mut output = Output { archive: tar::Builder::new(output), written: 0, reserved: 0, room };
+        let mut output = Output::new(output, room);
         for (index, digest) in self.content.layers.iter().enumerate().skip(layers.len()) {
             let entry = find(&mut entries, &layer_file(index))
                 .with_context(|| format!("this host lacks layer {digest}"))?;
@@ -116,11 +119,24 @@ fn typed(blob: &Descriptor, kind: &str) -> Value {
 struct Output<'a> {
     archive: tar::Builder<&'a File>,
     written: u64,
+    file: &'a File,
     reserved: u64,
     room: &'a dyn Fn(u64) -> Result<(), String>,
+    share: CpuShare,
 }
 
-impl Output<'_> {
+impl<'a> Output<'a> {
+    fn new(file: &'a File, room: &'a dyn Fn(u64) -> Result<(), String>) -> Self {
+        Self {
+            archive: tar::Builder::new(file),
+            written: 0,
+            file,
+            reserved: 0,
+            room,
+            share: CpuShare::start(),
+        }
+    }
+
     fn blob(&mut self, bytes: &[u8]) -> Result<Descriptor> {
         self.add(&blob_path(&content_id(bytes)), bytes)
     }
@@ -134,11 +150,15 @@ impl Output<'_> {
             self.written += read as u64;
             ensure!(self.written <= IMAGE_MAX, "the image is larger than {} GiB", IMAGE_MAX >> 30);
             if self.written > self.reserved {
+                if self.reserved > 0 {
+                    self.file.sync_data()?;
+                }
                 (self.room)(RESERVE).map_err(anyhow::Error::msg)?;
                 self.reserved += RESERVE;
             }
             digest.update(&buffer[..read]);
             entry.write_all(&buffer[..read])?;
+            self.share.pause();
         }
         entry.finish()?;
         Ok(Descriptor {
@@ -158,8 +178,7 @@ mod tests {
     fn repacked(files: &[(&str, &str)], held: usize, room: &Result<(), String>) -> Result<String> {
         let layers = [content_id(b"base"), content_id(b"top")];
         let (input, output) = (NamedTempFile::new()?, NamedTempFile::new()?);
-        let archive = tar::Builder::new(input.as_file());
-        let mut writer = Output { archive, written: 0, reserved: 0, room: &|_| Ok(()) };
+        let mut writer = Output::new(input.as_file(), &|_| Ok(()));
         writer.add(CONFIG_FILE, json!({ "rootfs": { "diff_ids": layers } }).to_string().as_bytes())?;
         for (path, text) in files {
             writer.add(path, flate2::read::GzEncoder::new(text.as_bytes(), flate2::Compression::none()))?;
