@@ -2,6 +2,7 @@
 
 use muster_model::time::Timestamp;
 pub use muster_model::view::labels::age;
+use muster_runtime::clock::SystemClock;
 use time::OffsetDateTime;
 
 /// `2026-11-24 06:28:41`, UTC.
@@ -30,8 +31,7 @@ fn clock(at: OffsetDateTime) -> String {
 /// The time of this machine.
 #[must_use]
 pub fn now() -> Timestamp {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    Timestamp(SystemClock::shared().now_ms())
 }
 
 #[cfg(test)]

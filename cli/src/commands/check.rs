@@ -28,9 +28,9 @@ pub fn run(app: &App, path: &str, hosts: Option<&str>) -> Result<Exit> {
     let shown = if console.is_json() {
         console.json(&view)
     } else {
-        let verdict = if view.refusals.is_empty() { "fits" } else { "does not fit" };
+        let verdict = if view.refusals.is_empty() { "and fits" } else { "but would be refused on" };
         let findings = pages::plan_findings(&view, console.paint);
-        console.say(format!("The spec is valid, and {verdict} the assumed hosts.\n{findings}"))
+        console.say(format!("The spec is valid, {verdict} the assumed hosts.\n{findings}"))
     };
     // A closed pipe must not turn refusals into exit code 0.
     if view.refusals.is_empty() {

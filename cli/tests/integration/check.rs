@@ -48,7 +48,7 @@ mesh: { subnet: 10.211.0.0/24 }
 fn errors_and_refusals_have_their_lines() {
     expect("  db: { kind: postgress }\n", "", 1, &[":4:", "did you mean `postgres`?"]);
     let large = "  db: { kind: postgres, resources: { memory: 6GiB } }\n";
-    expect(large, "", 3, &["does not fit", ":4:", "4GiB of memory"]);
+    expect(large, "", 3, &["would be refused", ":4:", "4GiB of memory"]);
     expect(large, "3x8GiB", 0, &["fits"]);
     expect(&format!("{large}sized_for: {{ memory: 8GiB }}\n"), "", 0, &["8GiB of memory"]);
     expect(large, "2x8GiB", 3, &["2 of 3 members can be placed"]);
