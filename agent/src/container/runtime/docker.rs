@@ -343,7 +343,8 @@ impl ContainerRuntime for DockerEngine {
     fn signal<'a>(&'a self, id: &'a str, signal: &'a str) -> Call<'a, ()> {
         Box::pin(async move {
             let options = KillContainerOptions { signal: signal.to_owned() };
-            within(READ, self.client().await?.kill_container(id, Some(options))).await
+            // After SIGKILL, Docker responds only once it has processed the exit, which writes to its disk.
+            within(CHANGE, self.client().await?.kill_container(id, Some(options))).await
         })
     }
 

@@ -22,10 +22,13 @@ fn without_version(uri: &Uri) -> Option<Uri> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
     use tokio::net::UnixListener;
 
-    use crate::container::runtime::docker::DockerEngine;
+    use crate::container::runtime::ContainerRuntime;
+    use crate::container::runtime::docker::{DockerEngine, READ};
 
     /// Answers one request, and returns its first line.
     async fn answer(listener: &UnixListener, body: &str) -> String {
@@ -50,5 +53,20 @@ mod tests {
         let (client, _) = tokio::join!(engine.client(), answer(&listener, r#"{"ApiVersion":"1.41"}"#));
         let (_, request) = tokio::join!(client.unwrap().ping(), answer(&listener, "OK"));
         assert_eq!(request, "GET /_ping HTTP/1.1");
+    }
+
+    #[tokio::test]
+    async fn a_kill_may_take_longer_than_a_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("docker.sock");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let engine = DockerEngine::new(socket.to_str().unwrap());
+        let slow_exit = async {
+            answer(&listener, r#"{"ApiVersion":"1.41"}"#).await;
+            tokio::time::sleep(READ + Duration::from_secs(1)).await;
+            answer(&listener, "").await
+        };
+        let ((), request) = tokio::join!(async { engine.signal("db", "SIGKILL").await.unwrap() }, slow_exit);
+        assert_eq!(request, "POST /containers/db/kill?signal=SIGKILL HTTP/1.1");
     }
 }

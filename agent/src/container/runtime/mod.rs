@@ -243,7 +243,7 @@ pub trait ContainerRuntime: Send + Sync {
     fn start<'a>(&'a self, id: &'a str) -> Call<'a, ()>;
     /// Stops it and waits until it has; stopped already, or gone, is fine. The default is the timeout that it was created with.
     fn stop<'a>(&'a self, id: &'a str, stop: Option<&'a StopSpec>) -> Call<'a, ()>;
-    /// Sends a signal to the container's main process.
+    /// Sends a signal to the container's main process. With SIGKILL, it also waits for the exit.
     fn signal<'a>(&'a self, id: &'a str, signal: &'a str) -> Call<'a, ()>;
     /// The host pid of the container's main process.
     fn first_process<'a>(&'a self, id: &'a str) -> Call<'a, u32>;

@@ -73,9 +73,7 @@ async fn kill(shared: &Shared) {
                 state.seen.iter().filter(|it| state.host.ledger.disk_stops.contains_key(&it.member));
             stopped.filter(|it| it.running()).map(|it| it.id.clone()).collect()
         };
-        for container in running {
-            shared.runtime.signal(&container, "SIGKILL").await.ok();
-        }
+        futures::future::join_all(running.iter().map(|id| shared.runtime.signal(id, "SIGKILL"))).await;
         next_tick(PERIOD).await;
     }
 }

@@ -105,7 +105,7 @@ pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
             while !engines.is_empty() && next_round(platform, &engines, (fault, round), detection, &mut gaps)?
             {
             }
-            plain.iter().try_for_each(|plain| plain_rounds(plain, fault, &mut gaps))?;
+            plain.iter().try_for_each(|plain| plain_rounds(plain, (fault, round), &mut gaps))?;
         }
         plain.iter().try_for_each(Patroni::down)?;
         platform.testbed.down(false, false)?;
@@ -169,11 +169,12 @@ fn next_round(
     Ok(true)
 }
 
-/// One run of each of plain Patroni's cells for this fault.
-fn plain_rounds(plain: &Patroni, fault: Fault, gaps: &mut Gaps) -> Result<()> {
+/// One run of plain Patroni's cells for this fault. To save time, only the power loss of its primary is repeated.
+fn plain_rounds(plain: &Patroni, (fault, round): (Fault, usize), gaps: &mut Gaps) -> Result<()> {
     for (column, tuning) in PLAIN_COLUMNS {
         let cells = [true, false].map(|on_primary| Cell { fault, on_primary, column });
-        for cell in cells.into_iter().filter(|cell| cell.is_required()) {
+        let is_due = |cell: &Cell| round == 1 || fault == Fault::PowerLoss && cell.on_primary;
+        for cell in cells.into_iter().filter(|cell| cell.is_required() && is_due(cell)) {
             plain.tune(tuning)?;
             let gap = plain_round(plain, fault, cell.on_primary)?;
             println!("{fault:?}, {column}, primary: {}: {gap:?}", cell.on_primary);
