@@ -17,7 +17,7 @@ fn main() {
     println!("cargo::rerun-if-changed=launcher");
     let mut rustc = Command::new(variable("RUSTC"));
     rustc.args(["launcher/main.rs", "--edition=2024", "--crate-name=muster_launcher"]);
-    rustc.arg("--target").arg(variable("TARGET"));
+    rustc.arg("--target").arg(setting("MUSTER_LAUNCHER_TARGET").unwrap_or_else(|| variable("TARGET")));
     rustc.arg("-o").arg(PathBuf::from(variable("OUT_DIR")).join("launcher"));
     for option in CODEGEN.map(str::to_owned).into_iter().chain(linker_options()) {
         rustc.arg("-C").arg(option);
@@ -32,8 +32,17 @@ fn variable(name: &str) -> OsString {
     env::var_os(name).unwrap_or_else(|| panic!("cargo did not set {name}"))
 }
 
-/// The linker that cargo is configured to use, and the linker options among the compiler's flags.
+/// `deploy/cross-build.sh` sets these variables, because its linker for the agent cannot link statically.
+fn setting(name: &str) -> Option<OsString> {
+    println!("cargo::rerun-if-env-changed={name}");
+    env::var_os(name)
+}
+
+/// The launcher's own linker, or else the one that cargo is configured to use, and the linker options among the compiler's flags.
 fn linker_options() -> Vec<String> {
+    if let Some(linker) = setting("MUSTER_LAUNCHER_LINKER") {
+        return vec![format!("linker={}", linker.display())];
+    }
     let flags = env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
     let options = flags.split('\x1f').map(|flag| flag.strip_prefix("-C").unwrap_or(flag));
     let options = options.filter(|option| option.starts_with("linker") || option.starts_with("link-arg"));

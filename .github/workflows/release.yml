@@ -37,34 +37,15 @@ jobs:
             echo "rust=$(sed -n 's/^PINNED_RUST=//p' tests/lib/toolchain.sh)"
           } >>"$GITHUB_OUTPUT"
 
-  linux:
+  packages:
     needs: names
     strategy:
       matrix:
         include:
-          - { arch: amd64, runner: ubuntu-24.04 }
-          - { arch: arm64, runner: ubuntu-24.04-arm }
+          - { name: amd64, runner: ubuntu-24.04 }
+          - { name: arm64, runner: ubuntu-24.04-arm }
+          - { name: macos, runner: macos-15 }
     runs-on: ${{ matrix.runner }}
-    # The runner's glibc is newer than that of the oldest supported hosts. deploy/package checks the result.
-    container: rust:${{ needs.names.outputs.rust }}-bookworm
-    env:
-      MUSTER_COMMIT: ${{ needs.names.outputs.commit }}
-      MUSTER_RELEASE_REGISTRY: ${{ needs.names.outputs.registry }}
-    steps:
-      - uses: actions/checkout@v5
-      - run: |
-          deploy/package
-          mkdir built
-          tar -xf target/package/*.tar.gz -C built --strip-components 1
-      - uses: actions/upload-artifact@v6
-        with:
-          name: bin-${{ matrix.arch }}
-          path: built/bin
-          if-no-files-found: error
-
-  macos:
-    needs: names
-    runs-on: macos-15
     env:
       MUSTER_COMMIT: ${{ needs.names.outputs.commit }}
       MUSTER_RELEASE_REGISTRY: ${{ needs.names.outputs.registry }}
@@ -73,38 +54,18 @@ jobs:
       - uses: actions/checkout@v5
       - run: |
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-          cargo build --locked --profile dist -p muster-cli
-          target/dist/muster --version
+          rustup target add {x86_64,aarch64}-unknown-linux-{gnu,musl}
+          deploy/package
+      - name: Check that it has the agents of both architectures
+        run: test "$(tar -tf target/package/*.tar.gz | grep -c '/muster-agent$')" = 2
       - uses: actions/upload-artifact@v6
         with:
-          name: bin-macos
-          path: target/dist/muster
-          if-no-files-found: error
-
-  packages:
-    needs: [linux, macos]
-    strategy:
-      matrix:
-        include:
-          - { arch: amd64, runner: ubuntu-24.04, options: --host-dir bin-arm64 --macos-cli bin-macos/muster }
-          - { arch: arm64, runner: ubuntu-24.04-arm, options: --host-dir bin-amd64 }
-    runs-on: ${{ matrix.runner }}
-    steps:
-      - uses: actions/checkout@v5
-      - uses: actions/download-artifact@v7
-        with:
-          pattern: bin-*
-      - run: |
-          chmod +x bin-*/*
-          deploy/package --bin-dir bin-${{ matrix.arch }} ${{ matrix.options }}
-      - uses: actions/upload-artifact@v6
-        with:
-          name: packages-${{ matrix.arch }}
+          name: packages-${{ matrix.name }}
           path: target/package/muster*
           if-no-files-found: error
 
   images:
-    needs: [names, linux]
+    needs: [names, packages]
     strategy:
       matrix:
         include:
@@ -119,15 +80,14 @@ jobs:
     steps:
       - uses: actions/download-artifact@v7
         with:
-          name: bin-${{ matrix.arch }}
-          path: bin
+          name: packages-${{ matrix.arch }}
       - name: Make room for the images
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
         env:
           TOKEN: ${{ github.token }}
       - run: |
-          chmod +x bin/*
+          tar -xf ./*.tar.gz --strip-components 1
           bin/muster image build --push "$REGISTRY/$ARCH" -o json | jq -er '.images[] | split("/") | last' >images.txt
       - uses: actions/upload-artifact@v6
         with:

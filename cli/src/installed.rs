@@ -62,7 +62,7 @@ impl Installation {
             }
         }
         let message = self.not_found(&format!("{name} for {architecture}"));
-        Err(Failure::new(Exit::Error, message).hint(self.how_to_add(architecture)).into())
+        Err(Failure::new(Exit::Error, message).hint(Self::how_to_add(architecture)).into())
     }
 
     /// The error for a binary that no architecture has.
@@ -80,16 +80,20 @@ impl Installation {
 
     /// How to add the binaries of an architecture.
     #[must_use]
-    pub fn how_to_add(&self, architecture: &str) -> String {
-        match self.directories.last().filter(|_| ARCHITECTURES.contains(&architecture)) {
-            Some(directory) => format!(
-                "copy the binaries of Muster's Linux package for {architecture} into {}",
-                directory.join(architecture).display()
-            ),
-            None => {
-                format!("build Muster on a machine of that architecture, and set {BIN_DIR} to those binaries")
+    pub fn how_to_add(architecture: &str) -> String {
+        let processor = match architecture {
+            "amd64" => "x86_64",
+            "arm64" => "aarch64",
+            _ => {
+                return format!(
+                    "build Muster on a machine of that architecture, and set {BIN_DIR} to those binaries"
+                );
             }
-        }
+        };
+        format!(
+            "in Muster's source directory, run `rustup target add {processor}-unknown-linux-{{gnu,musl}}` and `deploy/package`, \
+             and install the result"
+        )
     }
 }
 
@@ -114,7 +118,7 @@ mod tests {
         }
         let missing = installation.read("muster-writer", "arm64").unwrap_err();
         assert!(missing.to_string().contains("/bin or "), "{missing}");
-        assert!(crate::exit::hint(&missing).unwrap().ends_with("lib/muster/arm64"));
+        assert!(crate::exit::hint(&missing).unwrap().contains("add aarch64-unknown-linux-{gnu,musl}"));
         write(&prefix.path().join("lib/muster/arm64/muster-writer"), &header(183));
         assert_eq!(installation.read("muster-writer", "arm64").unwrap(), header(183));
     }

@@ -17,7 +17,7 @@ export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 [ ! -d "$HOME/.cargo/bin" ] || export PATH=$PATH:$HOME/.cargo/bin
 # What the quickstart needs, and what the tests need in addition.
 BASIC_PACKAGES=(docker.io iptables nftables wireguard-tools iproute2 rsync iputils-arping mmdebstrap procps ca-certificates build-essential openssh-server sudo)
-PACKAGES=("${BASIC_PACKAGES[@]}" tini curl faketime strace busybox-static vde-switch vde-wirefilter patchelf docker-registry apache2-utils openssl pebble bind9 bind9-dnsutils e2fsprogs xfsprogs)
+PACKAGES=("${BASIC_PACKAGES[@]}" tini curl faketime strace busybox-static vde-switch vde-wirefilter patchelf docker-registry apache2-utils openssl pebble bind9 bind9-dnsutils e2fsprogs xfsprogs python3-venv)
 
 say() { printf '%s\n' "$*"; }
 is_root() { [ "$(id -u)" = 0 ]; }
@@ -69,7 +69,7 @@ build_programs() { (cd "$CLONE" && cargo build --release --quiet --workspace --b
 build_as_shipped() {
   local tarball
   build_programs
-  tarball=${MUSTER_PACKAGE:-$("$CLONE/deploy/package" --max-glibc 2.99 --out "$CARGO_TARGET_DIR/bench-package" | grep '\.tar\.gz$')}
+  tarball=${MUSTER_PACKAGE:-$("$CLONE/deploy/package" --out "$CARGO_TARGET_DIR/bench-package" | grep '\.tar\.gz$')}
   export MUSTER_BIN_DIR=$CARGO_TARGET_DIR/as-shipped
   rm -rf "$MUSTER_BIN_DIR"
   mkdir "$MUSTER_BIN_DIR"

@@ -173,7 +173,7 @@ impl Payload {
                     |it: &Binary| format!("{} is built for {}", it.path.display(), it.architecture);
                 let installed: Vec<String> = self.named(name).map(describe).collect();
                 let message = format!("its architecture is {host}, but {}", installed.join(" and "));
-                Problem::new(label, "architecture", message, self.installation.how_to_add(&host))
+                Problem::new(label, "architecture", message, Installation::how_to_add(&host))
             })
         };
         Ok(HostBinaries {
