@@ -2,7 +2,7 @@
 # Static etcd, etcdctl and etcdutl, built from the Go modules pinned in go.sum. The image has no shell.
 # memory-mib: 768
 # disk-mib: 2560
-ARG GO_IMAGE=golang:1.27
+ARG GO_IMAGE=golang:1
 
 FROM ${GO_IMAGE} AS build
 ARG GOPROXY=

@@ -6,7 +6,7 @@
 # Both are static; the image has no shell. MinIO servers compare checksums, so all hosts need the same build.
 # memory-mib: 1536
 # disk-mib: 4096
-ARG GO_IMAGE=golang:1.27
+ARG GO_IMAGE=golang:1
 
 FROM ${GO_IMAGE} AS dependencies
 ARG GOPROXY=

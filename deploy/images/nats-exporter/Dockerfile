@@ -1,7 +1,7 @@
 # image: muster/nats-exporter:0.20.2
 # The NATS project's Prometheus exporter, static, built from the Go module pinned in go.sum. The image has no shell.
 # memory-mib: 768
-ARG GO_IMAGE=golang:1.27
+ARG GO_IMAGE=golang:1
 
 FROM ${GO_IMAGE} AS build
 ARG GOPROXY=

@@ -21,7 +21,7 @@ pub struct Builder {
 
 impl Builder {
     /// The base images of all recipes.
-    pub const BASES: [&str; 3] = ["debian:12-slim", "debian:13-slim", "golang:1.27"];
+    pub const BASES: [&str; 3] = ["debian:12-slim", "debian:13-slim", "golang:1"];
 
     /// Starts the engine with stand-ins for `BASES`, which the first use bootstraps from packages.
     pub fn start(config: &Config) -> Result<Self> {
