@@ -25,8 +25,8 @@ use crate::scenarios::partial_failures::site::{
 };
 use crate::writer::Writer;
 
-/// The engines that share a platform. All five under load would saturate two cores.
-const GROUPS: [&[Engine]; 2] = [&[POSTGRES, REPLICATED], &[GALERA, CLUSTER, S3]];
+/// The engines that share a platform. Larger groups saturate two cores during a failover.
+const GROUPS: [&[Engine]; 3] = [&[POSTGRES], &[REPLICATED, CLUSTER], &[GALERA, S3]];
 const PLAIN: &str = "patroni";
 const PLAIN_COLUMNS: [(&str, Tuning); 2] =
     [("patroni-example", Tuning::Example), ("patroni-fastest", Tuning::Fastest)];
@@ -98,21 +98,35 @@ pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
     let wanted =
         |group: &[Engine]| -> Vec<Engine> { group.iter().copied().filter(|it| is_wanted(it.name)).collect() };
     let (mut gaps, detection) = (Gaps::new(), if runs.lan { Detection::Lan } else { Detection::default() });
-    for (engines, has_plain) in GROUPS.map(wanted).into_iter().zip([is_wanted(PLAIN), false]) {
-        let _repository = (!engines.is_empty()).then(|| create(platform, &engines, runs.lan)).transpose()?;
-        let plain = has_plain.then(|| Patroni::up(platform)).transpose()?;
-        for (fault, round) in runs.faults.iter().flat_map(|fault| (1..=runs.rounds).map(|it| (*fault, it))) {
-            while !engines.is_empty() && next_round(platform, &engines, (fault, round), detection, &mut gaps)?
-            {
+    let rounds = || runs.faults.iter().flat_map(|fault| (1..=runs.rounds).map(|round| (*fault, round)));
+    // Only one side's hosts exist at a time. A failure ends its turn, but not the others.
+    let mut turns = Vec::new();
+    let mut end_turn = |result: Result<()>| {
+        turns.push(
+            result.inspect_err(|error| println!("the remaining rounds of this turn are skipped: {error:#}")),
+        );
+    };
+    platform.testbed.down(false, false)?;
+    if is_wanted(PLAIN) {
+        end_turn(Patroni::up(platform).and_then(|plain| {
+            let measured = rounds().try_for_each(|round| plain_rounds(&plain, round, &mut gaps));
+            measured.and(plain.down())
+        }));
+    }
+    for engines in GROUPS.map(wanted).into_iter().filter(|engines| !engines.is_empty()) {
+        let measured = create(platform, &engines, runs.lan).and_then(|_repository| {
+            for round in rounds() {
+                while next_round(platform, &engines, round, detection, &mut gaps)? {}
             }
-            plain.iter().try_for_each(|plain| plain_rounds(plain, (fault, round), &mut gaps))?;
-        }
-        plain.iter().try_for_each(Patroni::down)?;
+            Ok(())
+        });
+        end_turn(measured);
         platform.testbed.down(false, false)?;
     }
     let plain = PLAIN_COLUMNS.into_iter().map(|(name, _)| name).filter(|_| is_wanted(PLAIN));
     let columns: Vec<&str> = wanted(&ENGINES).iter().map(|engine| engine.name).chain(plain).collect();
-    Ok(print(&gaps, &runs.faults, &columns, detection))
+    let missed = print(&gaps, &runs.faults, &columns, detection);
+    turns.into_iter().collect::<Result<()>>().map(|()| missed)
 }
 
 /// Creates the platform, with backups in the repository that is returned.
