@@ -573,7 +573,7 @@ pub enum TaskKind {
     FreeSpace,
     /// Releases the lock of a fenced member. Needs [`FENCING`].
     EtcdRelease(EtcdRelease),
-    /// A drill's fault: kills the container and delays its restart.
+    /// Kills the container. A drill also delays its restart.
     Kill {
         /// The delay in milliseconds; 0 for the normal restart policy.
         hold_ms: u64,

@@ -58,6 +58,13 @@ pub fn streams(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     parts::is_ready(member) && !parts::has_role(member, LEADER) && is_listed(service, member, &[SYNC, ASYNC])
 }
 
+/// A replica that reports itself ready, although the primary has no connection from it.
+pub fn is_disconnected(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
+    parts::is_ready(member)
+        && !parts::has_role(member, LEADER)
+        && !is_listed(service, member, &[SYNC, ASYNC, CATCHUP])
+}
+
 /// The synchronous standby, according to both itself and the primary.
 pub fn is_sync_standby(service: &ServiceFacts<'_>, member: &MemberFacts) -> bool {
     parts::has_role(member, SYNC_STANDBY) && is_listed(service, member, &[SYNC])

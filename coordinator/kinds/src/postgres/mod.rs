@@ -40,6 +40,7 @@ mod rotate;
 mod scripts;
 mod settings;
 mod slots;
+mod stuck_receiver;
 mod switchover;
 mod takeover;
 #[cfg(test)]
@@ -449,6 +450,7 @@ impl Procedures for Postgres {
         let orphaned = (settings.mode == Mode::Ha).then(|| takeover::due(service)).flatten();
         let stuck = lock_store::due(service).or(orphaned).or_else(|| reclone::due(service, settings));
         stuck
+            .or_else(|| stuck_receiver::due(service))
             .or_else(|| lower::due(service))
             .or_else(|| declared::due(service))
             .or_else(|| apart::due(service))
@@ -462,6 +464,7 @@ impl Procedures for Postgres {
     ) -> ProcedureStep {
         match procedure.name.as_str() {
             reclone::RECLONE => reclone::proceed(service, procedure, answers),
+            stuck_receiver::NAME => stuck_receiver::proceed(service, procedure, answers),
             takeover::TAKEOVER => takeover::proceed(service, answers),
             lock_store::NAME => lock_store::proceed(service, answers),
             declared::DECLARE => declared::proceed(service, procedure, answers),

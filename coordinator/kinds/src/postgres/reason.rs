@@ -112,6 +112,9 @@ muster_model::reasons! {
     "postgres-reclone-interrupted" fn reclone_interrupted(member: &str) =>
         "the request to re-clone {member} was interrupted; the outcome is unknown";
     "postgres-reclone-member-removed" fn reclone_member_removed() => "the replica was removed";
+    "postgres-restarting-replica" fn restarting_replica(member: &str) => "restarting {member}";
+    "postgres-replica-restart-failed" fn replica_restart_failed(member: &str, error: &str) => "cannot restart {member}: {error}";
+    "postgres-receiver-no-longer-stuck" fn receiver_no_longer_stuck() => "the replica's WAL receiver is no longer stuck";
 }
 
 // Forced failover.

@@ -23,8 +23,8 @@ use crate::kind::parts::NEW_LEADER_GRACE;
 use crate::kind::{MemberFacts, ProcedureStep, ServiceFacts, parts};
 
 pub const RECLONE: &str = "reclone";
-/// How long a replica may fail to stream before it is re-cloned.
-const PATIENCE: Millis = Millis::seconds(180);
+/// How long a replica may fail to stream before it is repaired.
+pub const PATIENCE: Millis = Millis::seconds(180);
 const _: () =
     assert!(PATIENCE.0 <= NEW_LEADER_GRACE.0, "a new leader's clock would decide that it was so long");
 const TIMEOUT_MS: u64 = 30_000;

@@ -1,17 +1,22 @@
 //! Tests of logical slots, the pool, progress, and what the primary confirms.
 
 use muster_model::ids::MemberId;
-use muster_model::plan::Rendered;
+use muster_model::observed::TaskOutcome;
+use muster_model::plan::{Rendered, TaskKind};
+use muster_model::time::Timestamp;
 use muster_model::view::HealthWord;
 use muster_state::model::observed::Observed;
 use serde_json::{Value, json};
 
-use super::Postgres;
+use super::{Postgres, stuck_receiver};
 use crate::golden::{
     child_of_postgres, compare, facts, member, name, peer, postgres_ha, problems, refused, running, spec,
 };
 use crate::kind;
-use crate::kind::{Configurable, Failover, Kind, Lifecycle, MemberFacts, Provider, progress};
+use crate::kind::{
+    Configurable, Failover, Kind, Lifecycle, MemberFacts, ProcedureStep, Procedures, Provider, ServiceFacts,
+    progress,
+};
 
 const PLAIN: &str = r#"{"kind":"postgres","defaults":2}"#;
 const SLOTS: &str = r#"{"kind":"postgres","defaults":2,"version":"17","slots":[{"name":"cdc"}]}"#;
@@ -111,6 +116,33 @@ fn a_replica_counts_only_as_far_as_the_primary_confirms_it() {
     assert_eq!(listing(&[BOTH[0], (3, "catchup", "async")]), degraded("replica-catching-up", false, true));
     assert_eq!(listing(&[(2, "streaming", "async"), BOTH[1]]), degraded("no-sync-standby", false, false));
     assert_eq!(listing(&[]).0, HealthWord::Critical);
+}
+
+#[test]
+fn a_replica_that_the_primary_has_long_dropped_is_restarted_once() {
+    let (service, spec, now) = (name("it"), spec(PLAIN), Timestamp(200_000));
+    let dropped = || replaced(0, primary(&BOTH[..1], json!({})));
+    let at_now = |members| ServiceFacts { now, ..facts(&service, &spec, members) };
+    let changed = |index: usize| {
+        let mut members = dropped();
+        members[index].seen_since = Timestamp(now.0 - 179_000);
+        members
+    };
+    let catching_up = replaced(0, primary(&[BOTH[0], (3, "catchup", "async")], json!({})));
+    let none_listed = replaced(0, primary(&[], json!({})));
+    for members in [healthy(), changed(0), changed(2), catching_up, none_listed] {
+        assert_eq!(stuck_receiver::due(&at_now(members)), None);
+    }
+
+    let procedure = Postgres.due(&at_now(dropped())).unwrap();
+    let ProcedureStep::Task { label, task, .. } = Postgres.proceed(&at_now(dropped()), &procedure, &[])
+    else {
+        panic!("no task for {procedure:?}");
+    };
+    assert_eq!((task.member, &task.what), (MemberId(3), &TaskKind::Kill { hold_ms: 0 }));
+    let killed = [(label, TaskOutcome::Done { answer: String::new() })];
+    assert!(matches!(Postgres.proceed(&at_now(dropped()), &procedure, &killed), ProcedureStep::Wait(_)));
+    assert!(matches!(Postgres.proceed(&at_now(changed(2)), &procedure, &killed), ProcedureStep::Done(_)));
 }
 
 #[test]
