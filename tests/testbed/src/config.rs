@@ -68,7 +68,7 @@ impl Config {
             unit_dir: get("MUSTER_TB_UNITS").map_or_else(shipped_units, PathBuf::from),
             flavor: Flavor::parse(
                 &text("MUSTER_TB_DOCKER", "28"),
-                &text("MUSTER_TB_STORE", "overlay2"),
+                &text("MUSTER_TB_STORE", ""),
                 parse_switch("MUSTER_TB_EMPTY", &text("MUSTER_TB_EMPTY", "0"))?,
             )?,
         };

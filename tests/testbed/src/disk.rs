@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use serde_json::json;
 
 use crate::config::{Config, is_hostname};
-use crate::flavor::{Flavor, Store};
+use crate::flavor::{Docker, Flavor, Store};
 use crate::golden::Golden;
 use crate::registry::HUB_MIRROR_PORT;
 use crate::ssh::Ssh;
@@ -120,7 +120,7 @@ impl Disk {
         write_if_missing(&etc.join("hosts"), &format!("127.0.0.1 localhost\n{address} {host}\n"))?;
         // The router refuses port 53 at once, so lookups fail fast on a machine without internet.
         write_if_missing(&etc.join("resolv.conf"), &format!("nameserver {router}\n"))?;
-        let settings = serde_json::to_string_pretty(&engine_settings(config, host, self.flavor()?.store))?;
+        let settings = serde_json::to_string_pretty(&engine_settings(config, host, self.flavor()?))?;
         write_if_missing(&self.dir.join("etc-docker/daemon.json"), &settings)
     }
 }
@@ -149,9 +149,9 @@ pub fn remove_tree(path: &Path) -> Result<()> {
     }
 }
 
-fn engine_settings(config: &Config, host: &str, store: Store) -> serde_json::Value {
-    let ([a, b], containerd) = (config.net, store == Store::Containerd);
-    json!({
+fn engine_settings(config: &Config, host: &str, flavor: Flavor) -> serde_json::Value {
+    let ([a, b], containerd) = (config.net, flavor.store == Store::Containerd);
+    let mut settings = json!({
         "storage-driver": if containerd { "overlayfs" } else { "overlay2" },
         "features": { "containerd-snapshotter": containerd },
         "insecure-registries": [format!("{a}.{b}.0.0/16")],
@@ -164,7 +164,11 @@ fn engine_settings(config: &Config, host: &str, store: Store) -> serde_json::Val
         "log-opts": { "max-size": "5m", "max-file": "2" },
         // Docker's own pools overlap the networks that Muster makes (172.30 and 172.31).
         "default-address-pools": [{ "base": "10.200.0.0/16", "size": 24 }],
-    })
+    });
+    if let Some(settings) = settings.as_object_mut().filter(|_| flavor.docker == Docker::V29 && containerd) {
+        settings.retain(|key, _| !matches!(key.as_str(), "storage-driver" | "features" | "userland-proxy"));
+    }
+    settings
 }
 
 fn machine_id() -> Result<String> {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::checked;
 use crate::config::{Config, image_script};
 
-const DOWNLOAD: Duration = Duration::from_secs(900);
+const DOWNLOAD: Duration = Duration::from_secs(1_800);
 
 /// Fixed when a host's disk is created, so that it boots the same under any environment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +38,8 @@ pub enum Docker {
     V26,
     /// From Debian testing.
     V28,
+    /// Built from source, and run with its own defaults for the image store and the userland proxy.
+    V29,
     /// The one that is installed on this machine.
     System,
 }
@@ -55,17 +57,19 @@ impl Flavor {
             "20" | "20.10" => Docker::V20,
             "26" => Docker::V26,
             "28" => Docker::V28,
+            "29" => Docker::V29,
             "system" => Docker::System,
-            _ => bail!("MUSTER_TB_DOCKER={docker}: expected 20, 26, 28 or system"),
+            _ => bail!("MUSTER_TB_DOCKER={docker}: expected 20, 26, 28, 29 or system"),
         };
         let store = match store {
-            "overlay2" => Store::Overlay2,
+            "" if docker == Docker::V29 => Store::Containerd,
+            "" | "overlay2" => Store::Overlay2,
             "containerd" => Store::Containerd,
             _ => bail!("MUSTER_TB_STORE={store}: expected overlay2 or containerd"),
         };
         ensure!(
             (docker, store) != (Docker::V20, Store::Containerd),
-            "MUSTER_TB_STORE=containerd needs MUSTER_TB_DOCKER=26 or 28"
+            "MUSTER_TB_STORE=containerd needs MUSTER_TB_DOCKER=26 or later"
         );
         Ok(Self { docker, store, empty, seeded: false, own_disks: false })
     }
@@ -77,6 +81,7 @@ impl Docker {
             Self::V20 => "20",
             Self::V26 => "26",
             Self::V28 => "28",
+            Self::V29 => "29",
             Self::System => "system",
         }
     }

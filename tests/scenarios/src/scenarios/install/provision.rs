@@ -43,6 +43,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     super::reinstall::REPLACE,
     super::tutorial::TUTORIAL,
+    super::tutorial::HOST_BUILDS,
     super::tutorial::DEPLOYS,
     super::tutorial::FULL_DISKS,
     super::tutorial::DOCTOR,

@@ -3,6 +3,7 @@
 mod deploys;
 mod disaster;
 mod full_disks;
+mod host_builds;
 mod page;
 mod reader;
 
@@ -12,8 +13,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use muster_model::view::FindingView;
-use serde_json::Value;
+use muster_testbed::Testbed;
+use serde_json::{Value, json};
 
+use self::host_builds::Mirrors;
 pub use self::page::DOMAIN;
 use self::page::Servers;
 use self::reader::Reader;
@@ -32,8 +35,26 @@ pub const TUTORIAL: Scenario = Scenario {
     what: "the tutorial's commands take an app through domain, database, deploy, a lost host, backup and restore; then all hosts are lost",
     images: &["backup", "backup-postgres-17", "traefik"],
     effect: Effect::Spends,
-    act: |platform| with_app(platform, rest),
+    act: |platform| {
+        with_app(platform, |mut site| rest(&mut site).and_then(|notes| disaster::run(site, &notes)))
+    },
     ..Scenario::DEFAULT
+};
+
+pub const HOST_BUILDS: Scenario = Scenario {
+    name: "tutorial-docker-29",
+    what: "the tutorial's commands work on hosts with Docker 29 and no images, which build Muster's images themselves",
+    images: &[],
+    act: |platform| {
+        let testbed = host_builds::testbed(platform)?;
+        follow(platform, &testbed, Mirrors::start, |mut site| {
+            rest(&mut site)?;
+            site.reader.finish()?;
+            host_builds::check(&testbed)?;
+            Ok(json!({}))
+        })
+    },
+    ..TUTORIAL
 };
 
 pub const DEPLOYS: Scenario = Scenario {
@@ -62,7 +83,7 @@ pub const FULL_DISKS: Scenario = Scenario {
 /// The tutorial's platform once the app serves.
 pub struct Site<'a> {
     pub platform: &'a Platform,
-    pub reader: Reader<'a>,
+    pub reader: Reader,
     pub pebble: Pebble,
     repository: Repository,
     hosts: [Ipv4Addr; 3],
@@ -84,17 +105,27 @@ const TWO_NOTES: &str = "My notes\nfirst note\nsecond note\n";
 
 /// Follows the tutorial until the app serves.
 pub fn with_app<T>(platform: &Platform, then: impl FnOnce(Site<'_>) -> Result<T>) -> Result<T> {
-    let testbed = seeded_testbed(platform)?;
+    follow(platform, &seeded_testbed(platform)?, |_, _| Ok(()), then)
+}
+
+/// The same on this testbed. `prepare` runs once the spec exists, and its result lives until the end.
+fn follow<T, Guard>(
+    platform: &Platform,
+    testbed: &Testbed,
+    prepare: impl FnOnce(&Testbed, &mut Reader) -> Result<Guard>,
+    then: impl FnOnce(Site<'_>) -> Result<T>,
+) -> Result<T> {
     let booted = step("three empty hosts", || testbed.up(3))?;
     let hosts = [0, 1, 2].map(|index| booted[index].address());
     let pebble = Pebble::start(platform, hosts[0], Duration::from_secs(90 * 86_400))?;
     let repository = Repository::start(platform)?;
     let servers = Servers { hosts, acme: pebble.acme()?, backup: repository.section(&[])? };
-    let mut reader = Reader::new(&testbed, page::blocks(&servers)?)?;
+    let mut reader = Reader::new(testbed, page::blocks(&servers)?)?;
     reader.resolve_to(hosts[0], &pebble.root())?;
 
     reader.follow("Create the platform")?;
-    share_context(&testbed, &reader.context())?;
+    share_context(testbed, &reader.context())?;
+    let _guard = prepare(testbed, &mut reader)?;
     reader.follow("Connect the domain")?;
     for host in hosts {
         pebble.client().expect(200, host, &format!("http://{DOMAIN}/.muster/health"), &[])?;
@@ -108,7 +139,8 @@ pub fn with_app<T>(platform: &Platform, then: impl FnOnce(Site<'_>) -> Result<T>
     then(Site { platform, reader, pebble, repository, hosts })
 }
 
-fn rest(mut site: Site<'_>) -> Result<Value> {
+/// Follows the rest of the tutorial, and returns the page that the site then serves.
+fn rest(site: &mut Site<'_>) -> Result<String> {
     let source = site.reader.file("notes/urls.py");
     fs::write(&source, fs::read_to_string(&source)?.replace("\"Notes\"", "\"My notes\""))?;
     ends_with(&site.reader.follow("Deploy a new version")?, ONE_NOTE)?;
@@ -125,7 +157,7 @@ fn rest(mut site: Site<'_>) -> Result<Value> {
     site.reader.follow("Restore")?;
     let notes = format!("{TWO_NOTES}third note\n");
     serves(&site.pebble, &site.hosts, &notes)?;
-    disaster::run(site, &notes)
+    Ok(notes)
 }
 
 /// The findings are exactly those that the page lists.
@@ -148,12 +180,7 @@ fn doctor(mut site: Site<'_>) -> Result<Value> {
 }
 
 /// Does what the reader does in the provider's console, before and after the page's commands.
-fn lose_host(
-    platform: &Platform,
-    reader: &mut Reader<'_>,
-    pebble: &Pebble,
-    hosts: &[Ipv4Addr],
-) -> Result<()> {
+fn lose_host(platform: &Platform, reader: &mut Reader, pebble: &Pebble, hosts: &[Ipv4Addr]) -> Result<()> {
     let (primary, lost) = platform.leader("db")?;
     let others: Vec<Ipv4Addr> = hosts.iter().copied().filter(|host| *host != lost.address()).collect();
     step("the primary's host loses power", || {

@@ -1,6 +1,7 @@
 //! The reader's machine: the Debian package, a copy of the example app, a Docker Engine, and a shell that runs the page's blocks in order.
 
 use std::collections::VecDeque;
+use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::net::Ipv4Addr;
@@ -19,17 +20,17 @@ const EXAMPLE: &str = "deploy/examples/notes/.";
 /// Answers the prompts, for which there is no terminal.
 const PRELUDE: &str = r#"muster() { "$INSTALLED_MUSTER" --yes "$@"; }"#;
 
-pub struct Reader<'a> {
-    testbed: &'a Testbed,
+pub struct Reader {
     blocks: VecDeque<Block>,
     builder: Builder,
     muster: PathBuf,
+    path: OsString,
     home: TempDir,
     project: TempDir,
 }
 
-impl<'a> Reader<'a> {
-    pub fn new(testbed: &'a Testbed, blocks: VecDeque<Block>) -> Result<Self> {
+impl Reader {
+    pub fn new(testbed: &Testbed, blocks: VecDeque<Block>) -> Result<Self> {
         let (builder, project) = (Builder::start(testbed.config())?, tempfile::tempdir()?);
         succeeded(Command::new("cp").arg("-r").arg(checkout()?.join(EXAMPLE)).arg(project.path()))?;
         // The `base` stage needs Docker Hub.
@@ -41,12 +42,17 @@ impl<'a> Reader<'a> {
             format!("FROM {}\n{stage}", builder.image_id(testbed.config(), "django")?),
         )?;
         let (muster, home) = (Operator::install(testbed)?.muster, tempfile::tempdir()?);
-        Ok(Self { testbed, blocks, builder, muster, home, project })
+        Ok(Self { blocks, builder, muster, path: testbed.ssh().path(), home, project })
     }
 
     /// A file in the directory in which the commands run.
     pub fn file(&self, name: &str) -> PathBuf {
         self.project.path().join(name)
+    }
+
+    /// Puts a directory at the front of the PATH.
+    pub fn prefer_programs_of(&mut self, directory: &Path) {
+        self.path = [directory.as_os_str(), ":".as_ref(), &self.path].into_iter().collect();
     }
 
     pub fn context(&self) -> PathBuf {
@@ -82,7 +88,7 @@ impl<'a> Reader<'a> {
         let mut shell = Command::new("bash");
         shell.args(["-euxo", "pipefail", "-c"]).arg(format!("{PRELUDE}\n{script}"));
         shell.current_dir(self.project.path()).env_clear().envs(self.builder.environment().iter().cloned());
-        shell.env("PATH", self.testbed.ssh().path()).env("HOME", self.home.path());
+        shell.env("PATH", &self.path).env("HOME", self.home.path());
         shell.env("INSTALLED_MUSTER", &self.muster);
         shell
     }
