@@ -227,7 +227,7 @@ mod tests {
         assert!(error.ends_with("arm64/muster-agent is version 0.3.9"), "{error}");
         let problem =
             install("arm64/muster-agent", 183, "0.4.0").unwrap().for_host("h", &arm64).err().unwrap();
-        assert!(problem.message.contains(COORDINATOR) && problem.fix.ends_with("/arm64"), "{problem:?}");
+        assert!(problem.message.contains(COORDINATOR) && problem.fix.contains("aarch64"), "{problem:?}");
 
         install(GOTATUN, 62, "").unwrap();
         let payload = install("arm64/muster-coordinator", 183, "0.4.0").unwrap();
