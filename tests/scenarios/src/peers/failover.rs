@@ -110,7 +110,8 @@ pub fn failover(platform: &Platform, runs: &Runs) -> Result<usize> {
     if is_wanted(PLAIN) {
         end_turn(Patroni::up(platform).and_then(|plain| {
             let measured = rounds().try_for_each(|round| plain_rounds(&plain, round, &mut gaps));
-            measured.and(plain.down())
+            let removed = plain.down();
+            measured.and(removed)
         }));
     }
     for engines in GROUPS.map(wanted).into_iter().filter(|engines| !engines.is_empty()) {
