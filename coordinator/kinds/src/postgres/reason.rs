@@ -114,7 +114,9 @@ muster_model::reasons! {
     "postgres-reclone-member-removed" fn reclone_member_removed() => "the replica was removed";
     "postgres-restarting-replica" fn restarting_replica(member: &str) => "restarting {member}";
     "postgres-replica-restart-failed" fn replica_restart_failed(member: &str, error: &str) => "cannot restart {member}: {error}";
-    "postgres-receiver-no-longer-stuck" fn receiver_no_longer_stuck() => "the replica's WAL receiver is no longer stuck";
+    "postgres-replica-killed" fn replica_killed() => "killed the replica's container; its agent restarts it";
+    "postgres-replica-restart-skipped" fn replica_restart_skipped() =>
+        "the replica was not restarted, because the members' reports have changed";
 }
 
 // Forced failover.

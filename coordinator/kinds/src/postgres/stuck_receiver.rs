@@ -48,7 +48,10 @@ pub fn proceed(
     let wanted = procedure.arguments.get("member");
     let member = service.members.iter().find(|member| Some(&member.member.to_string()) == wanted);
     let Some(member) = member.filter(|member| is_stuck(service, member)) else {
-        return ProcedureStep::Done(reason::receiver_no_longer_stuck());
+        return ProcedureStep::Done(match answers.last() {
+            Some((_, TaskOutcome::Done { .. })) => reason::replica_killed(),
+            _ => reason::replica_restart_skipped(),
+        });
     };
     let title = format!("{}/{}", service.name, member.slot);
     match answers.last() {
