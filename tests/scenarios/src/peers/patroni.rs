@@ -45,7 +45,11 @@ impl Patroni {
         step("a PostgreSQL of plain Patroni", || {
             (0..3).try_for_each(|at| plain.start_etcd(at, specs::ETCD))?;
             (0..3).try_for_each(|at| plain.start_patroni(at))?;
-            plain.wait_whole()
+            plain.wait_whole()?;
+            // An early power loss would otherwise take the configuration files with it.
+            plain.hosts.iter().try_for_each(|host| {
+                exec(host, &["sync", "--file-system", "/var/lib/muster", "/var/lib/docker"]).map(drop)
+            })
         })?;
         Ok(plain)
     }

@@ -71,6 +71,11 @@ impl Client {
         Ok(writer::acknowledged(&ledger).iter().map(|write| write.at).collect())
     }
 
+    /// The fewest acknowledged writes with which [`Self::verify`] passes.
+    pub const fn writes_min(&self) -> u64 {
+        if self.has_load { 40 } else { 10 }
+    }
+
     pub fn stop(&self) {
         self.host.exec(&["pkill", "-f", &format!("^muster-writer run --config {}", self.stem)]).ok();
     }
@@ -82,7 +87,7 @@ impl Client {
         let words =
             ["exec", &self.container, "muster-writer", "verify", "--config", &format!("{}.json", self.stem)];
         let summary: Value = serde_json::from_str(&self.host.docker(&words, TIMEOUT)?)?;
-        judge_losses_within(self.engine.may_lose / 2, &summary, if self.has_load { 40 } else { 10 })
+        judge_losses_within(self.engine.may_lose / 2, &summary, self.writes_min())
             .context(self.engine.name)?;
         ensure!(
             summary["unavailable"].as_u64().unwrap_or(0) == 0

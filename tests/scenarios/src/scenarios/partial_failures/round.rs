@@ -114,6 +114,14 @@ fn observe(
 }
 
 fn verify(clients: Vec<Client>) -> Result<()> {
+    // A client writes one row at a time, so it gets fewer done on a busy machine.
+    for client in &clients {
+        wait(client.engine.name, PATIENCE, || {
+            let count = u64::try_from(client.acknowledged()?.len())?;
+            ensure!(count >= client.writes_min(), "only {count} writes were acknowledged");
+            Ok(())
+        })?;
+    }
     clients.iter().for_each(Client::stop);
     let checks: Vec<_> = clients.into_iter().map(|client| spawn(|| client.verify())).collect();
     for check in checks {
