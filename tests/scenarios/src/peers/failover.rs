@@ -18,7 +18,7 @@ use crate::platform::Platform;
 use crate::scenarios::backups::commands;
 use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::partial_failures::client::longest_gap;
-use crate::scenarios::partial_failures::fault::{self, Fault, OUTAGE};
+use crate::scenarios::partial_failures::fault::{self, Fault};
 use crate::scenarios::partial_failures::round::{self, PATIENCE, UNDISTURBED};
 use crate::scenarios::partial_failures::site::{
     self, CLUSTER, ENGINES, Engine, GALERA, POSTGRES, REPLICATED, S3,
@@ -165,10 +165,9 @@ fn next_round(
     }
     let begin = now_ms();
     let measured = round::run(platform, engines, fault, victim, &hosts[(at + 1) % hosts.len()])?;
-    let outage = if fault == Fault::SharedOutage { u64::try_from(OUTAGE.as_millis())? } else { 0 };
     print!("{fault:?} on {}:", victim.name());
     let mut is_missed = false;
-    for (engine, gap) in engines.iter().zip(measured.into_iter().map(|gap| gap.saturating_sub(outage))) {
+    for (engine, gap) in engines.iter().zip(measured) {
         let role = engine.member_on(&status, victim)?.role.as_deref().unwrap_or("server");
         print!("  {} ({role}) {gap} ms", engine.name);
         is_missed |= cell(engine, victim).target(detection).is_some_and(|target| gap > target);

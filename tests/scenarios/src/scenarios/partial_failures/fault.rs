@@ -22,7 +22,7 @@ pub enum Fault {
 }
 
 /// Longer than the detection timeout, and than Patroni's retries.
-pub const OUTAGE: Duration = Duration::from_secs(20);
+const OUTAGE: Duration = Duration::from_secs(20);
 
 impl Fault {
     /// The condition that the status must show for the host.

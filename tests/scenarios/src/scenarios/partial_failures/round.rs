@@ -84,10 +84,20 @@ fn observe(
     victim: &Host,
     begin: u64,
 ) -> Result<Vec<u64>> {
+    let injected = now_ms();
+    let gap = |client: &Client| {
+        let mut times = client.acknowledged()?;
+        // A shared outage has ended by now, and only the time after it counts.
+        if fault == Fault::SharedOutage {
+            times.retain(|at| *at > injected);
+            times.insert(0, injected);
+        }
+        longest_gap(&times, begin).context(client.engine.name)
+    };
     sleep(UNDISTURBED);
     let gaps = wait("writes during the fault", PATIENCE, || {
         sleep(Duration::from_millis(500));
-        clients.iter().map(|it| longest_gap(&it.acknowledged()?, begin).context(it.engine.name)).collect()
+        clients.iter().map(gap).collect()
     })?;
     wait("a status that agrees with the clients", STATUS_DELAY, || {
         let status = platform.status()?;
