@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Map, Value};
 
 use crate::clock::wait;
 use crate::image_sets;
 use crate::platform::Platform;
+use crate::scenarios::mariadb::cluster as mariadb;
 use crate::scenarios::postgres::drills;
-use crate::scenarios::redis::replicated;
+use crate::scenarios::redis::{cluster as redis, replicated};
 use crate::scenarios::s3::cluster;
 use crate::suite::Scenario;
 
@@ -30,7 +31,14 @@ pub const MARIADB: Scenario = Scenario {
     what: "MariaDB passes five drills without loss: killed primary, killed replica, freeze, full outage and lost host",
     images: image_sets::MARIADB,
     runs: 3,
-    act: |platform| all(platform, platform.settings.mariadb.as_str()),
+    act: |platform| {
+        let uuid = || mariadb::history(platform, &mariadb::healthy(platform)?);
+        let before = uuid()?;
+        all(platform, platform.settings.mariadb.as_str(), || {
+            ensure!(uuid()? == before, "the cluster UUID is no longer {before}");
+            Ok(())
+        })
+    },
     ..Scenario::DEFAULT
 };
 
@@ -39,7 +47,11 @@ pub const REDIS: Scenario = Scenario {
     what: "a Redis cluster passes five drills without loss: killed primary, killed replica, freeze, full outage and lost host",
     images: image_sets::REDIS,
     runs: 3,
-    act: |platform| all(platform, platform.settings.cache_service.as_str()),
+    act: |platform| {
+        all(platform, platform.settings.cache_service.as_str(), || {
+            redis::judge_placement(&redis::members(platform)?)
+        })
+    },
     ..Scenario::DEFAULT
 };
 
@@ -48,7 +60,7 @@ pub const REDIS_REPLICATED: Scenario = Scenario {
     what: "a replicated Redis passes five drills without loss: killed primary, killed replica, freeze, full outage and lost host",
     images: image_sets::REDIS,
     runs: 3,
-    act: |platform| all(platform, &replicated::name(platform)),
+    act: |platform| all(platform, &replicated::name(platform), || Ok(())),
     ..Scenario::DEFAULT
 };
 
@@ -57,11 +69,12 @@ pub const S3: Scenario = Scenario {
     what: "S3 passes five drills without loss: a killed server (twice), freeze, full outage and lost host",
     images: image_sets::S3,
     runs: 3,
-    act: |platform| all(platform, cluster::name(platform)),
+    act: |platform| all(platform, cluster::name(platform), || Ok(())),
     ..Scenario::DEFAULT
 };
 
-fn all(platform: &Platform, service: &str) -> Result<Value> {
+/// `check` runs after each recovery.
+fn all(platform: &Platform, service: &str, check: impl Fn() -> Result<()>) -> Result<Value> {
     let mut reports = Map::new();
     for (name, fault, rto_max_ms) in DRILLS {
         platform.wait_healthy(service, WHOLE)?;
@@ -72,6 +85,7 @@ fn all(platform: &Platform, service: &str) -> Result<Value> {
         platform.wait_healthy(service, WHOLE)?;
         // A heal may still be running.
         wait("nothing left", WHOLE, || nothing_left(platform))?;
+        check().context(name)?;
     }
     Ok(Value::Object(reports))
 }

@@ -1,4 +1,4 @@
-//! Replacing, scaling and killing members under writes, and the commands that S3 refuses.
+//! Replacing and scaling members under writes, and the commands that S3 refuses.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -72,15 +72,6 @@ pub const REDIS_REPLACE: Scenario = Scenario {
     images: image_sets::REDIS,
     runs: 3,
     act: redis_replace,
-    ..Scenario::DEFAULT
-};
-
-pub const REDIS_KILL_ALL: Scenario = Scenario {
-    name: "redis-kill-all",
-    what: "a Redis cluster whose members are all killed at once recovers with every acknowledged key",
-    images: image_sets::REDIS,
-    runs: 3,
-    act: redis_kill_all,
     ..Scenario::DEFAULT
 };
 
@@ -174,25 +165,6 @@ fn redis_replace(platform: &Platform) -> Result<Value> {
     let mut samples = redis::finish(platform, writer, 200, 10_000)?;
     samples["replaced_s"] = json!(took);
     samples["hosts"] = json!([host.name(), new.host]);
-    Ok(samples)
-}
-
-fn redis_kill_all(platform: &Platform) -> Result<Value> {
-    let writer = redis::writer(platform, "kill-all")?;
-    sleep(Duration::from_secs(5));
-    let members = redis::members(platform)?;
-    let had = redis::keys_of_all(platform, &members)?;
-    redis::kill_at_once(platform, &members)?;
-    let begin = Instant::now();
-    sleep(Duration::from_secs(4));
-    let members = redis::members(platform)?;
-    let whole = begin.elapsed().as_secs_f64();
-    let has = redis::keys_of_all(platform, &members)?;
-    ensure!(has >= had, "{has} keys, there were {had}");
-    redis::judge_placement(&members)?;
-    let mut samples = redis::finish(platform, writer, 200, 60_000)?;
-    samples["healthy_after_s"] = json!(whole);
-    samples["keys"] = json!([had, has]);
     Ok(samples)
 }
 

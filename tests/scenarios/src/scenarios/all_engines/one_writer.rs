@@ -8,6 +8,7 @@ use muster_model::view::MemberView;
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
+use crate::cases;
 use crate::clock::{now_ms, wait};
 use crate::image_sets;
 use crate::platform::Platform;
@@ -21,37 +22,19 @@ use crate::writer::{LAST_WRITES, WRITES_PER_SECOND, Writer, judge_losses_within}
 
 pub const MARIADB_PARTITION: Scenario = Scenario {
     name: "mariadb-partition",
-    what: "a Galera writer that is partitioned with a proxy and a client acknowledges nothing, and another member takes over without loss",
+    what: "a Galera writer whose host is partitioned or frozen, with a proxy and a client, acknowledges nothing, and another member takes over without loss",
     images: image_sets::MARIADB,
     runs: 5,
-    act: |platform| galera(platform, Away::CutOff),
-    ..Scenario::DEFAULT
-};
-
-pub const MARIADB_PAUSED: Scenario = Scenario {
-    name: "mariadb-host-paused",
-    what: "freezing and resuming the host of Galera's writer causes neither a second writer nor a lost write",
-    images: image_sets::MARIADB,
-    runs: 5,
-    act: |platform| galera(platform, Away::Still),
+    act: |platform| Away::each(platform, galera),
     ..Scenario::DEFAULT
 };
 
 pub const REDIS_PARTITION: Scenario = Scenario {
     name: "redis-partition",
-    what: "a Redis primary that is partitioned with a client stops accepting writes within about 1.5 times `node_timeout`",
+    what: "a Redis primary whose host is partitioned or frozen, with a client, stops accepting writes within about 1.5 times `node_timeout`",
     images: image_sets::REDIS,
     runs: 5,
-    act: |platform| shard(platform, Away::CutOff),
-    ..Scenario::DEFAULT
-};
-
-pub const REDIS_PAUSED: Scenario = Scenario {
-    name: "redis-host-paused",
-    what: "a Redis primary whose host resumes after a failover accepts no more conflicting writes than a partitioned one may",
-    images: image_sets::REDIS,
-    runs: 5,
-    act: |platform| shard(platform, Away::Still),
+    act: |platform| Away::each(platform, shard),
     ..Scenario::DEFAULT
 };
 
@@ -69,6 +52,11 @@ enum Away {
 }
 
 impl Away {
+    fn each(platform: &Platform, act: fn(&Platform, Self) -> Result<Value>) -> Result<Value> {
+        let case = |away| move || act(platform, away);
+        cases::run(&[("partition", case(Self::CutOff)), ("freeze", case(Self::Still))])
+    }
+
     /// Holds the fault until a client on another host writes again. Returns the period in which it was certainly active.
     fn keep(self, platform: &Platform, host: &Host, elsewhere: &Writer) -> Result<(u64, u64)> {
         let made = match self {
@@ -146,7 +134,7 @@ fn write_beside_a_proxy(platform: &Platform) -> Result<()> {
 fn shard(platform: &Platform, away: Away) -> Result<Value> {
     let writer = redis::writer(platform, "away")?;
     let (_, host) = redis::master(platform)?;
-    let witnesses = redis::witnesses(platform, None)?;
+    let witnesses = redis::witnesses(platform)?;
     let shown = away.show(platform, (&host, &writer), witnesses, (REDIS_ALONE_MS, REDIS_BESIDE))?;
     redis::judge_placement(&redis::members(platform)?)?;
     with_losses(shown, writer, LAST_WRITES)

@@ -43,7 +43,6 @@ pub const SCENARIOS: &[Scenario] = &[
     crate::scenarios::security::ca::ALL_ENGINES,
     crate::scenarios::hosts::maintenance::MAINTENANCE,
     crate::scenarios::hosts::maintenance::REBOOT,
-    crate::scenarios::hosts::maintenance::REBOOT_EVERY,
     // These need four hosts, and therefore a new platform.
     super::unreachable_host::LATE,
     super::drain::DRAIN,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use muster_model::ids::Name;
-use muster_model::view::PlatformView;
+use muster_model::view::{MemberView, PlatformView};
 use muster_testbed::Host;
 use serde_json::{Map, Value, json};
 
@@ -17,7 +17,7 @@ use crate::platform::Platform;
 use crate::scenarios::control_plane::recovery::all_starts;
 use crate::scenarios::hosts::faults::starts;
 use crate::scenarios::hosts::whatif::{may_lose, predicted};
-use crate::scenarios::network::dead_host::{Idle, RESET_MAX_MS, went_down};
+use crate::scenarios::network::dead_host::{Idle, RESET_MAX_MS, connect, wait_for_condition, went_down};
 use crate::suite::Scenario;
 use crate::writer::Writer;
 
@@ -33,7 +33,7 @@ pub const DARK: Scenario = Scenario {
 
 pub const SILENT: Scenario = Scenario {
     name: "all-engines-silent-agent",
-    what: "stopping the agent on the primaries' host for a minute moves no role, replaces or restarts no container, and loses no write",
+    what: "stopping the agent on the primaries' host for a minute moves no role, replaces or restarts no container, resets no connection and loses no write",
     images: IMAGES,
     runs: 3,
     act: silent,
@@ -55,6 +55,8 @@ const DOWN: Duration = Duration::from_secs(60);
 const DARKNESS: Duration = Duration::from_secs(45);
 const BACK: Duration = Duration::from_secs(120);
 const AWAY: Duration = Duration::from_secs(60);
+/// The part of that time for which a connection is idle. PostgreSQL closes it after a minute without a login.
+const IDLE: Duration = Duration::from_secs(20);
 /// How long the replaced members run with their stale plan.
 const UNTOLD: Duration = Duration::from_secs(45);
 const REPLACED: Duration = Duration::from_secs(420);
@@ -101,11 +103,15 @@ fn dark(platform: &Platform) -> Result<Value> {
     let writers = writers(platform, &client)?;
     sleep(BEFORE);
     let idle = idle_to(&platform.status()?, &client, &lost)?;
+    let (from, address) = postgres_on(&platform.status()?, &client, &lost)?;
     let cut = now_ms();
     platform.testbed.isolate(&lost)?;
     let down = wait("the host down", DOWN, || went_down(platform, lost.name(), cut));
     sleep(DARKNESS);
     let seen = down.and_then(|down| {
+        let (open, took) = connect(&client, &from, &address)?;
+        ensure!(!open && took < 1_000, "a new connection: open {open} after {took} ms");
+        wait_for_condition(platform, &client, "host-dark")?;
         let pauses = writers.iter().map(|(name, writer)| Ok((name, longest_since(writer, cut)?)));
         Ok((down, pauses.collect::<Result<Vec<_>>>()?))
     });
@@ -125,6 +131,15 @@ fn dark(platform: &Platform) -> Result<Value> {
     samples["writes"] = end(writers, &bounded)?;
     wait_whole(platform)?;
     Ok(samples)
+}
+
+/// PostgreSQL's member on `near`, and the address of its member on `far`.
+fn postgres_on(status: &PlatformView, near: &Host, far: &Host) -> Result<(MemberView, String)> {
+    let service =
+        status.services.iter().find(|it| it.kind.as_str() == "postgres").context("no PostgreSQL")?;
+    let on =
+        |host: &Host| service.members.iter().find(|it| it.host.as_str() == host.name()).context("no member");
+    Ok((on(near)?.clone(), on(far)?.addresses.values().next().context("no address")?.to_string()))
 }
 
 /// Opens an idle connection from `near` to `lost` within each database and proxy service that is on both.
@@ -191,7 +206,7 @@ fn silent(platform: &Platform) -> Result<Value> {
     let roles = leading(&status);
     let postgres = status.services.iter().find(|service| service.kind.as_str() == "postgres");
     let (_, quiet) = platform.leader(postgres.context("the file has no PostgreSQL")?.name.as_str())?;
-    let master = |member: &&muster_model::view::MemberView| {
+    let master = |member: &&MemberView| {
         member.role.as_deref() == Some("master") && member.host.as_str() == quiet.name()
     };
     let members = status.services.iter().flat_map(|service| &service.members);
@@ -201,10 +216,18 @@ fn silent(platform: &Platform) -> Result<Value> {
     let client = hosts.iter().find(|host| host.name() != quiet.name()).context("no other host")?;
     let writers = writers(platform, client)?;
     sleep(BEFORE);
+    let (from, address) = postgres_on(&status, client, &quiet)?;
+    let idle = Idle::open(client, &from, &format!("{address}/5432"), "idle-quiet")?;
     let stopped = now_ms();
     quiet.unit_stop("muster-agent")?;
-    let down = wait("the host down", DOWN, || went_down(platform, quiet.name(), stopped));
-    sleep(AWAY);
+    let down = wait("the host down", DOWN, || went_down(platform, quiet.name(), stopped)).and_then(|down| {
+        sleep(IDLE);
+        ensure!(idle.ended()?.is_none(), "a connection was reset although the host responds");
+        ensure!(connect(client, &from, &address)?.0, "a new connection was refused");
+        wait_for_condition(platform, client, "agent-silent")?;
+        sleep(AWAY.saturating_sub(IDLE));
+        Ok(down)
+    });
     quiet.unit_start("muster-agent")?;
     let down = down?;
     let now = wait_whole(platform)?;

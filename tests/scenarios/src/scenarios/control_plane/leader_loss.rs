@@ -1,4 +1,4 @@
-//! Kills coordinators during continuous changes, and freezes the primary's host.
+//! Kills coordinators during continuous changes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,7 +17,6 @@ use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::hosts::partial_faults::wait_well;
 use crate::suite::Scenario;
-use crate::witnesses::{Witnesses, longest_pause};
 
 pub const KILLED: Scenario = Scenario {
     name: "coordinators-killed",
@@ -25,14 +24,6 @@ pub const KILLED: Scenario = Scenario {
     runs: 20,
     medians: &[("leader_gap_ms", 2_000.0)],
     act: coordinators_killed,
-    ..Scenario::DEFAULT
-};
-
-pub const PAUSED: Scenario = Scenario {
-    name: "host-paused",
-    what: "freezing the host of PostgreSQL's primary for 2, 10 and 30 s causes neither a second primary nor a lost write",
-    runs: 5,
-    act: host_paused,
     ..Scenario::DEFAULT
 };
 
@@ -46,11 +37,6 @@ const ENOUGH: usize = 10;
 const REFUSED: Duration = Duration::from_secs(40);
 /// The time in which a response from before a kill may still arrive.
 pub(crate) const ON_ITS_WAY: Duration = Duration::from_secs(2);
-
-/// The lengths of the freezes. The last outlasts PostgreSQL's leader lock.
-const PAUSES: [Duration; 3] = [BLIP, Duration::from_secs(10), Duration::from_secs(30)];
-/// Shorter than the detection timeout, so it must cause no failover.
-const BLIP: Duration = Duration::from_secs(2);
 
 fn coordinators_killed(platform: &Platform) -> Result<Value> {
     let (mut samples, acked) = under_changes(platform, |hosts, operator| deaths(platform, hosts, operator))?;
@@ -239,36 +225,6 @@ fn each_once(answers: &[Option<u64>], there: &[u64]) -> Result<()> {
     let more = there.len();
     ensure!(more <= unknown, "{more} changes too many at the end, where {unknown} had no answer");
     Ok(())
-}
-
-fn host_paused(platform: &Platform) -> Result<Value> {
-    wait_well(platform)?;
-    let witnesses = Witnesses::of_postgres(platform, None)?;
-    let pauses = PAUSES.iter().map(|span| pause(platform, *span)).collect::<Result<Vec<Value>>>()?;
-    let writes = witnesses.judge_lossless(500)?;
-    Ok(json!({ "pauses": pauses, "acked": writes.len(), "max_gap_ms": longest_pause(&writes) }))
-}
-
-/// Freezes the primary's host, and reports whether the primary changed.
-fn pause(platform: &Platform, span: Duration) -> Result<Value> {
-    let service = platform.settings.service.as_str();
-    let (leader, host) = platform.leader(service)?;
-    let coordinator = leading(platform)?;
-    let paused = host.pause();
-    sleep(span);
-    // Resume even after a partly failed pause.
-    host.resume()?;
-    paused?;
-    let resumed = Instant::now();
-    wait_well(platform)?;
-    let well = resumed.elapsed().as_secs_f64();
-    let (now, _) = platform.leader(service)?;
-    let moved = now.slot != leader.slot;
-    ensure!(!moved || span > BLIP, "the leading role moved from {} to {}", leader.slot, now.slot);
-    Ok(json!({
-        "s": span.as_secs(), "moved": moved, "coordinator_led_there": coordinator.name() == host.name(),
-        "well_after_s": well,
-    }))
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Host maintenance and rolling reboots, with data in every engine.
 
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -16,20 +15,11 @@ use crate::writer::{judge_losses, verified};
 
 pub const REBOOT: Scenario = Scenario {
     name: "reboot-all",
-    what: "`host reboot` reboots every host but the clients' in turn under writes to every engine, without a lost write or a moved member",
+    what: "`host reboot` reboots two hosts in turn under writes to every engine, and then all of them, without a lost write or a moved member",
     images: IMAGES,
     runs: 3,
     medians: &[("max_gap_ms", 8_000.0)],
     act: reboot_all,
-    ..Scenario::DEFAULT
-};
-
-pub const REBOOT_EVERY: Scenario = Scenario {
-    name: "reboot-every",
-    what: "`host reboot --all --one-by-one` keeps every engine's data, and every member on its host",
-    images: IMAGES,
-    runs: 3,
-    act: reboot_every,
     ..Scenario::DEFAULT
 };
 
@@ -43,8 +33,6 @@ pub const MAINTENANCE: Scenario = Scenario {
 };
 
 const SOON: Duration = Duration::from_secs(30);
-/// How long every engine is written to before all hosts are rebooted.
-const WRITTEN: Duration = Duration::from_secs(10);
 
 fn members_of(status: &PlatformView) -> Vec<String> {
     let members = status.services.iter().flat_map(|service| &service.members);
@@ -56,16 +44,24 @@ fn members_of(status: &PlatformView) -> Vec<String> {
 fn reboot_all(platform: &Platform) -> Result<Value> {
     let before = members_of(&wait_whole(platform)?);
     let hosts = platform.hosts()?;
-    // The writers run there, so that host is not rebooted.
+    // The writers run there, so that host is rebooted only after they have stopped.
     let quiet = hosts.last().context("no host")?;
     let others: Vec<&str> = hosts.iter().filter(|h| h.name() != quiet.name()).map(|h| h.name()).collect();
+    // Exclude the writers of earlier scenarios.
+    exec(quiet, &["sh", "-c", "rm -f /var/lib/all-*"])?;
     let all = writers(platform, quiet)?;
+    let services = all.len();
     let begin = Instant::now();
     let took = reboot(platform, &others)?;
     let all_took = begin.elapsed().as_secs_f64();
+    wait_whole(platform)?;
+    let writes = end(all, &[])?;
+    let rebooted = reboot(platform, &["--all", "--one-by-one"])?;
+    ensure!(rebooted.as_array().map(Vec::len) == Some(hosts.len()), "a host was left out: {rebooted}");
     let after = members_of(&wait_whole(platform)?);
     ensure!(before == after, "members moved: {before:?} became {after:?}");
-    let writes = end(all, &[])?;
+    let found = compare_again(quiet)?;
+    ensure!(found.len() == services, "{} of {services} services were compared", found.len());
     let gaps = writes.as_object().into_iter().flatten().filter_map(|(_, one)| one["max_gap_ms"].as_u64());
     let longest = gaps.max().context("nothing was written")?;
     Ok(json!({ "hosts": took, "took_s": all_took, "writes": writes, "max_gap_ms": longest }))
@@ -76,29 +72,6 @@ fn reboot(platform: &Platform, which: &[&str]) -> Result<Value> {
     let testbed = platform.testbed.config().bin_dir.join("testbed");
     let command = format!("{0} kill {{host}} && {0} start {{host}}", testbed.display());
     platform.cli.json(&[&["--yes", "host", "reboot"], which, &["--command", &command]].concat())
-}
-
-/// Every host reboots, including the writers', so they stop first and are verified again afterwards.
-fn reboot_every(platform: &Platform) -> Result<Value> {
-    let before = members_of(&wait_whole(platform)?);
-    let hosts = platform.hosts()?;
-    let client = hosts.first().context("no host")?;
-    // Exclude the writers of earlier scenarios.
-    exec(client, &["sh", "-c", "rm -f /var/lib/all-*"])?;
-    let all = writers(platform, client)?;
-    let services = all.len();
-    sleep(WRITTEN);
-    let writes = end(all, &[])?;
-    let begin = Instant::now();
-    let took = reboot(platform, &["--all", "--one-by-one"])?;
-    let all_took = begin.elapsed().as_secs_f64();
-    let rebooted = took.as_array().map_or(0, Vec::len);
-    ensure!(rebooted == hosts.len(), "{rebooted} of {} hosts were rebooted: {took}", hosts.len());
-    let after = members_of(&wait_whole(platform)?);
-    ensure!(before == after, "members moved: {before:?} became {after:?}");
-    let found = compare_again(client)?;
-    ensure!(found.len() == services, "{} of {services} services were compared", found.len());
-    Ok(json!({ "hosts": took, "took_s": all_took, "writes": writes, "found_after": found }))
 }
 
 /// Verifies this host's stopped writers again, and returns the number of acknowledged items of each.

@@ -37,34 +37,19 @@ pub const SCENARIOS: &[Scenario] = &[
         ..Scenario::DEFAULT
     },
     Scenario {
-        name: "mariadb-kill-member",
-        what: "a killed Galera member that is not the writer restarts and rejoins, without a lost write",
-        images: image_sets::MARIADB,
-        runs: 5,
-        medians: &[("max_gap_ms", 8_000.0)],
-        act: kill_member,
-        ..Scenario::DEFAULT
-    },
-    Scenario {
         name: "mariadb-kill-writer",
-        what: "when Galera's writer is killed, another member takes over without a lost write or two concurrent writers",
+        what: "when Galera's writer is killed or its host loses power, another member takes over without a lost write or two concurrent writers",
         images: image_sets::MARIADB,
         runs: 10,
-        medians: &[("max_gap_ms", 8_000.0)],
-        act: kill_writer,
-        ..Scenario::DEFAULT
-    },
-    Scenario {
-        name: "mariadb-kill-host",
-        what: "when the host of Galera's writer loses power, another member takes over without loss, and the old writer rejoins",
-        images: image_sets::MARIADB,
-        runs: 5,
-        medians: &[("max_gap_ms", 8_000.0)],
-        act: kill_host,
+        medians: &[("max_gap_ms", 8_000.0), ("power_loss_gap_ms", 8_000.0)],
+        act: |platform| {
+            let mut samples = kill_writer(platform)?;
+            samples["power_loss_gap_ms"] = kill_host(platform)?["max_gap_ms"].take();
+            Ok(samples)
+        },
         ..Scenario::DEFAULT
     },
     crate::scenarios::all_engines::one_writer::MARIADB_PARTITION,
-    crate::scenarios::all_engines::one_writer::MARIADB_PAUSED,
     Scenario {
         name: "mariadb-switchover",
         what: "a Galera switchover never has two writers, even for sessions that predate a proxy's reload",
@@ -80,14 +65,6 @@ pub const SCENARIOS: &[Scenario] = &[
         images: &["mariadb-11", "mariadb-before", "mariadb-broken"],
         runs: 3,
         act: broken_image,
-        ..Scenario::DEFAULT
-    },
-    Scenario {
-        name: "mariadb-kill-all",
-        what: "a Galera cluster whose members are all killed at once recovers with its UUID and every acknowledged row",
-        images: image_sets::MARIADB,
-        runs: 3,
-        act: kill_all,
         ..Scenario::DEFAULT
     },
     Scenario {
@@ -256,21 +233,6 @@ fn kill(platform: &Platform, members: &[MemberView]) -> Result<()> {
     Ok(())
 }
 
-fn kill_member(platform: &Platform) -> Result<Value> {
-    let (writer, leader, _) = writing(platform, "kill-member")?;
-    let service = healthy(platform)?;
-    let other = service.members.iter().find(|m| m.slot != leader.slot).context("no other member")?;
-    kill(platform, std::slice::from_ref(other))?;
-    let begin = Instant::now();
-    sleep(Duration::from_secs(4));
-    let service = healthy(platform)?;
-    let whole = begin.elapsed().as_secs_f64();
-    let mut samples = judged(writer, 100, 12_000)?;
-    samples["healthy_after_s"] = json!(whole);
-    history(platform, &service)?;
-    Ok(samples)
-}
-
 fn kill_writer(platform: &Platform) -> Result<Value> {
     let (writer, leader, _) = writing(platform, "kill-writer")?;
     let witnesses = witnesses(platform, None)?;
@@ -392,22 +354,6 @@ fn back_in(platform: &Platform, before: &str, writer: Writer) -> Result<Value> {
     let mut samples = judged(writer, 100, 120_000)?;
     samples["healthy_after_s"] = json!(whole);
     Ok(samples)
-}
-
-fn kill_all(platform: &Platform) -> Result<Value> {
-    let (writer, ..) = writing(platform, "kill-all")?;
-    let service = healthy(platform)?;
-    let before = history(platform, &service)?;
-    let mut commands = Vec::new();
-    for member in &service.members {
-        let host = platform.testbed.host(member.host.as_str())?;
-        let id = container(&host, member)?;
-        commands.push(host.docker_command(&["kill", &id]).spawn()?);
-    }
-    for mut command in commands {
-        ensure!(command.wait()?.success(), "a member was not killed");
-    }
-    back_in(platform, &before, writer)
 }
 
 /// The delay between the two kills, shorter than the first member's eviction.

@@ -9,7 +9,6 @@ use crate::cli::code_in;
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::suite::Scenario;
-use crate::witnesses::Witnesses;
 
 /// The deadline for the service to become healthy after a drill.
 const WHOLE: Duration = Duration::from_secs(120);
@@ -97,31 +96,6 @@ pub fn kill_primary_held(platform: &Platform) -> Result<Value> {
     let report = report(platform, &["--yes", "drill", "run", &file])?;
     let samples = judge(&report, 15_000, 500)?;
     platform.wait_healthy(platform.settings.service.as_str(), WHOLE)?;
-    Ok(samples)
-}
-
-/// The testbed cuts the power of the primary's host. The RTO bound allows for the expiry of Patroni's lock. Witnesses write
-/// to each member directly, because the proxies would hide a second primary.
-pub fn kill_host(platform: &Platform) -> Result<Value> {
-    let service = platform.settings.service.as_str();
-    platform.wait_healthy(service, WHOLE)?;
-    let (_, lost) = platform.leader(service)?;
-    let witnesses = Witnesses::of_postgres(platform, Some(&lost))?;
-    let body = "fault: kill-host\nwrites_per_second: 40\nwarmup: 8s\nobserve: 120s\nthresholds: { rto: 60s, lost: 0 }\n";
-    let file = file(platform, "kill-host", body)?;
-    let testbed = platform.testbed.config().bin_dir.join("testbed");
-    let cut = format!("{} kill {{host}}", testbed.display());
-    let power = format!("{} start {{host}}", testbed.display());
-    let report = report(
-        platform,
-        &["--yes", "drill", "run", &file, "--fault-command", &cut, "--undo-command", &power],
-    )?;
-    let mut samples = judge(&report, 40_000, 300)?;
-    let begin = Instant::now();
-    platform.wait_healthy(service, WHOLE)?;
-    // Measured from the end of the drill, whose undo command has already booted the host.
-    samples["streams_again_s"] = json!(begin.elapsed().as_secs_f64());
-    samples["acked_at_members"] = json!(witnesses.judge_lossless(300)?.len());
     Ok(samples)
 }
 

@@ -19,7 +19,7 @@ use crate::witnesses::{Witnesses, longest_pause};
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "postgres-fenced",
-        what: "a primary whose host is partitioned or frozen in seven ways is fenced, without a lost write or two concurrent primaries",
+        what: "a primary whose host is partitioned or frozen in eight ways is fenced, without a lost write or two concurrent primaries",
         runs: 3,
         act: fenced,
         ..Scenario::DEFAULT
@@ -51,7 +51,7 @@ enum Fault {
 }
 
 /// Each with its length in milliseconds. Only the one that is shorter than the preset must cause no failover.
-const FAULTS: [(Fault, u64); 7] = [
+const FAULTS: [(Fault, u64); 8] = [
     (Fault::Partition, 8_000),
     (Fault::Pause, 4_000),
     (Fault::Outbound, 8_000),
@@ -59,6 +59,7 @@ const FAULTS: [(Fault, u64); 7] = [
     (Fault::Inbound, 8_000),
     (Fault::Pause, 10_000),
     (Fault::Partition, 3_500),
+    (Fault::Pause, LEADER_TTL_MS + 10_000),
 ];
 /// Patroni's `ttl`.
 const LEADER_TTL_MS: u64 = 20_000;

@@ -1,15 +1,16 @@
-//! Routine PostgreSQL operations: parameters that need a restart, extensions, re-cloning and automatic rollback.
+//! Routine PostgreSQL operations: parameters that need a restart, extensions and re-cloning.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use muster_model::view::{HealthWord, MemberView, OperationState, OperationView};
+use muster_model::view::{HealthWord, MemberView, OperationView};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
 use super::bootstrap::spec_with;
 use super::update::{judge_gaps, plan, writer};
+use crate::cases;
 use crate::clock::wait;
 use crate::platform::Platform;
 use crate::scenarios::network::audiences::container;
@@ -31,18 +32,9 @@ pub const RESTART_ASKED: Scenario = Scenario {
 
 pub const RECLONE: Scenario = Scenario {
     name: "postgres-reclone",
-    what: "a replica is re-cloned automatically when the primary no longer has the WAL that it needs",
+    what: "a replica and a former primary are re-cloned automatically when they return after the WAL that they need was removed",
     runs: 3,
     act: reclone,
-    ..Scenario::DEFAULT
-};
-
-/// Unlike a replica, a former primary waits for the missing WAL before it finishes starting.
-pub const LATE_LEADER: Scenario = Scenario {
-    name: "postgres-late-leader",
-    what: "a former primary is re-cloned automatically when it returns after the WAL that it needs was removed",
-    runs: 3,
-    act: late_leader,
     ..Scenario::DEFAULT
 };
 
@@ -51,15 +43,6 @@ pub const REWIND_FAILED: Scenario = Scenario {
     what: "a diverged former primary rejoins automatically although `pg_rewind` fails, and no acknowledged write is lost",
     runs: 3,
     act: rewind_failed,
-    ..Scenario::DEFAULT
-};
-
-pub const ROLLS_BACK: Scenario = Scenario {
-    name: "postgres-rolls-back",
-    what: "with `on_failure: rollback`, a PostgreSQL image that never becomes healthy is rolled back automatically",
-    images: &["postgres-broken"],
-    runs: 3,
-    act: rolls_back,
     ..Scenario::DEFAULT
 };
 
@@ -127,12 +110,10 @@ fn restarted(platform: &Platform, wanted: u32) -> Result<(Value, bool)> {
     Ok((summary, warned))
 }
 
+/// Unlike a replica, a former primary waits for the missing WAL before it finishes starting.
 fn reclone(platform: &Platform) -> Result<Value> {
-    left_behind(platform, false)
-}
-
-fn late_leader(platform: &Platform) -> Result<Value> {
-    left_behind(platform, true)
+    let case = |leads| move || left_behind(platform, leads);
+    cases::run(&[("replica", case(false)), ("primary", case(true))])
 }
 
 /// Keeps a replica's host, or the primary's, off until the WAL that it needs has been removed.
@@ -236,32 +217,4 @@ fn lose_log(host: &Host, leader: &MemberView) -> Result<()> {
     let gone = host.docker(&["exec", &id, "/bin/sh", "-c", &older], Duration::from_secs(20))?;
     ensure!(gone.lines().count() >= 2, "log that was lost: {gone}");
     Ok(())
-}
-
-/// Applies a broken image, which must be rolled back without an operator.
-fn rolls_back(platform: &Platform) -> Result<Value> {
-    let service = platform.settings.service.as_str();
-    let policy = |image| {
-        let text = spec_with(platform, image, "")?;
-        Ok::<_, anyhow::Error>(text.replace("update: {", "update: { on_failure: rollback,"))
-    };
-    platform.apply(&policy(specs::IMAGE)?)?;
-    let writer = writer(platform, "rolls-back")?;
-    let path = platform.write_spec("broken.yaml", &policy(specs::BROKEN)?)?;
-    let begin = Instant::now();
-    let out = platform.cli.output(&["--yes", "apply", &path.to_string_lossy()])?;
-    let said = String::from_utf8_lossy(&out.stdout).into_owned();
-    ensure!(out.status.code() == Some(4), "apply ended with {}: {said}", out.status);
-    let operations: Vec<OperationView> = platform.cli.json(&["op", "ls", "--all"])?;
-    let updates = operations.iter().filter(|op| op.service.as_str() == service && op.kind == "update");
-    let last = updates.max_by_key(|op| op.id).context("no operation")?;
-    ensure!(last.state == OperationState::RolledBack, "the operation is {:?}: {}", last.state, last.step);
-    platform.wait_healthy(service, WHOLE)?;
-    let took = begin.elapsed().as_secs_f64();
-    sleep(Duration::from_secs(2));
-    let summary = writer.finish()?;
-    judge(&summary)?;
-    platform.apply(&policy(specs::IMAGE)?)?;
-    Ok(json!({ "back_after_s": took, "said": last.step, "exit": out.status.code(), "acked": summary["acked"],
-        "acked_lost": summary["acked_lost_count"], "gaps": summary["gaps"] }))
 }

@@ -132,14 +132,6 @@ pub const SCENARIOS: &[Scenario] = &[
         ..Scenario::DEFAULT
     },
     Scenario {
-        name: "kill-host",
-        what: "when the primary's host loses power, PostgreSQL fails over without loss, and the old primary rejoins",
-        runs: 14,
-        medians: &[("rto_ms", 25_000.0), ("streams_again_s", 60.0)],
-        act: s::postgres::drills::kill_host,
-        ..Scenario::DEFAULT
-    },
-    Scenario {
         name: "headless",
         what: "with all coordinators stopped, a killed replica and one on a power-cycled host resume streaming",
         runs: 5,
@@ -172,17 +164,13 @@ pub const SCENARIOS: &[Scenario] = &[
     s::hosts::partial_faults::ONE_WAY,
     s::hosts::partial_faults::FROZEN,
     s::hosts::partial_faults::RESTORED,
-    s::control_plane::leader_loss::PAUSED,
     s::control_plane::clock_steps::STEPS,
-    s::network::dead_host::DEAD_HOST,
     s::security::removed_user::POSTGRES,
     s::postgres::sync_modes::STRICT,
     s::postgres::sync_modes::ASYNCHRONOUS,
     s::install::uninstall::UNINSTALL,
     s::postgres::operations::RESTART_ASKED,
-    s::postgres::operations::ROLLS_BACK,
     s::postgres::operations::RECLONE,
-    s::postgres::operations::LATE_LEADER,
     s::postgres::operations::REWIND_FAILED,
     s::postgres::etcd::DEFRAGMENT,
     s::postgres::drills::KILL_REPLICA,

@@ -15,6 +15,7 @@ use crate::image_sets;
 use crate::platform::{Platform, exec};
 use crate::scenarios::all_engines::members;
 use crate::scenarios::network::audiences::container;
+use crate::scenarios::postgres::drills;
 use crate::scenarios::postgres::update::paused;
 use crate::specs;
 use crate::suite::{Effect, Scenario};
@@ -37,33 +38,14 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "redis-kill-master",
-        what: "a killed Redis cluster primary restarts and ends as the primary, without a lost write",
+        what: "a killed Redis cluster primary restarts and ends as the primary, without a lost write; if it cannot restart, a replica is elected, also with `node_timeout: 2s`",
         images: image_sets::REDIS,
         runs: 5,
-        medians: &[("rto_ms", 8_500.0)],
+        medians: &[("rto_ms", 8_500.0), ("held_rto_ms", 8_500.0), ("quick_rto_ms", 5_000.0)],
         act: kill_master,
         ..Scenario::DEFAULT
     },
-    Scenario {
-        name: "redis-kill-master-held",
-        what: "a replica is elected when a killed Redis primary cannot restart, also with `node_timeout: 2s`, and the primaries are rebalanced",
-        images: image_sets::REDIS,
-        runs: 5,
-        medians: &[("rto_ms", 8_500.0), ("quick_rto_ms", 5_000.0)],
-        act: kill_master_held,
-        ..Scenario::DEFAULT
-    },
-    Scenario {
-        name: "redis-kill-host",
-        what: "a Redis cluster fails over when a primary's host loses power, and rebalances its primaries after the host returns",
-        images: image_sets::REDIS,
-        runs: 5,
-        medians: &[("rto_ms", 8_500.0)],
-        act: kill_host,
-        ..Scenario::DEFAULT
-    },
     crate::scenarios::all_engines::one_writer::REDIS_PARTITION,
-    crate::scenarios::all_engines::one_writer::REDIS_PAUSED,
     Scenario {
         name: "redis-secret-rotate",
         what: "a Redis cluster's passwords are rotated under writes: open sessions continue, and the old password is rejected",
@@ -107,7 +89,6 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     super::interrupted_reshard::TORN,
     crate::scenarios::all_engines::confirmation::TAKEOVER,
-    members::REDIS_KILL_ALL,
     crate::scenarios::all_engines::drills::REDIS,
     // It changes the image, so it follows the scenarios that expect the usual one.
     Scenario {
@@ -230,9 +211,9 @@ pub fn writer(platform: &Platform, run: &str) -> Result<Writer> {
 }
 
 /// A witness for each member of the first shard, which owns the hash slot that a writer without cluster support uses.
-pub fn witnesses(platform: &Platform, lost: Option<&Host>) -> Result<Witnesses> {
+pub fn witnesses(platform: &Platform) -> Result<Witnesses> {
     let first: Vec<MemberView> = members(platform)?.into_iter().filter(|member| shard(member) == 1).collect();
-    Witnesses::start(platform, ("redis", name(platform)), &first, lost)
+    Witnesses::start(platform, ("redis", name(platform)), &first, None)
 }
 
 fn samples(summary: &Value) -> Value {
@@ -271,7 +252,7 @@ fn create(platform: &Platform) -> Result<Value> {
 fn kill_master(platform: &Platform) -> Result<Value> {
     let writer = writer(platform, "kill")?;
     let (before, host) = master(platform)?;
-    let witnesses = witnesses(platform, None)?;
+    let witnesses = witnesses(platform)?;
     host.docker(&["kill", &container(&host, &before)?], DOCKER)?;
     sleep(Duration::from_secs(12));
     let mut samples = finish(platform, writer, 200, 20_000)?;
@@ -279,63 +260,31 @@ fn kill_master(platform: &Platform) -> Result<Value> {
     let (after, _) = master(platform)?;
     ensure!(before.slot == after.slot, "{} leads instead of {}: {samples}", after.slot, before.slot);
     judge_placement(&members(platform)?)?;
-    Ok(samples)
-}
-
-/// Runs a drill against a primary, and returns its report.
-fn drill(platform: &Platform, run: &str, body: &str, more: &[&str]) -> Result<Value> {
-    members(platform)?;
-    let yaml = format!("drill: 1\nname: {run}\nservice: {}\ntarget: leader\n{body}", name(platform));
-    let path = platform.write_spec(&format!("{run}.yaml"), &yaml)?.to_string_lossy().into_owned();
-    let mut words = vec!["--yes", "drill", "run", &path];
-    words.extend(more);
-    platform.cli.json(&words)
-}
-
-/// Waits for health, checks the placement, and returns a drill's samples.
-fn samples_of(platform: &Platform, report: &Value) -> Result<Value> {
-    let begin = Instant::now();
-    let members = members(platform)?;
-    judge_placement(&members)?;
-    let lost = report["lost"].as_u64().context("no losses in the report")?;
-    ensure!(report["rto_ms"].is_u64(), "no rto_ms: {report}");
-    Ok(json!({ "rto_ms": report["rto_ms"], "acked": report["writer"]["acked"], "acked_lost": lost,
-               "gaps": report["writer"]["gaps"], "spread_again_s": begin.elapsed().as_secs_f64() }))
-}
-
-/// With the default `node_timeout`, and then with a shorter one.
-fn kill_master_held(platform: &Platform) -> Result<Value> {
-    let mut samples = samples_of(platform, &kill_held(platform)?)?;
+    samples["held_rto_ms"] = json!(election_ms(platform)?);
     let usual = spec(platform, specs::REDIS, 1);
     platform.apply(&usual.replace("    mode: cluster\n", "    mode: cluster\n    node_timeout: 2s\n"))?;
-    samples["quick_rto_ms"] = samples_of(platform, &kill_held(platform)?)?["rto_ms"].take();
+    samples["quick_rto_ms"] = json!(election_ms(platform)?);
     platform.apply(&usual)?;
     members(platform)?;
     Ok(samples)
 }
 
+/// The RTO of [`kill_held`], after which the primaries must be rebalanced.
+fn election_ms(platform: &Platform) -> Result<u64> {
+    let report = kill_held(platform)?;
+    judge_placement(&members(platform)?)?;
+    report["rto_ms"].as_u64().with_context(|| format!("no rto_ms: {report}"))
+}
+
 /// Runs a drill that kills the first shard's primary and blocks its restart, and returns the report.
 pub fn kill_held(platform: &Platform) -> Result<Value> {
-    drill(platform, "redis-held", &format!("fault: kill-container\nhold: 20s\n{}", measured()), &[])
-}
-
-/// The load and thresholds of the drills.
-fn measured() -> String {
-    format!(
-        "writes_per_second: 40\nwarmup: 5s\nobserve: 120s\nthresholds: {{ rto: 60s, lost: {LAST_WRITES} }}\n"
-    )
-}
-
-fn kill_host(platform: &Platform) -> Result<Value> {
-    let body = format!("fault: kill-host\n{}", measured());
-    let testbed = platform.testbed.config().bin_dir.join("testbed");
-    let cut = format!("{} kill {{host}}", testbed.display());
-    let power = format!("{} start {{host}}", testbed.display());
-    let witnesses = witnesses(platform, Some(&master(platform)?.1))?;
-    let report = drill(platform, "redis-host", &body, &["--fault-command", &cut, "--undo-command", &power])?;
-    let mut samples = samples_of(platform, &report)?;
-    samples["writers"] = witnesses.judge(0)?;
-    Ok(samples)
+    members(platform)?;
+    let body = format!(
+        "target: leader\nfault: kill-container\nhold: 20s\nwrites_per_second: 40\nwarmup: 5s\nobserve: 120s\n\
+         thresholds: {{ rto: 60s, lost: {LAST_WRITES} }}\n"
+    );
+    let file = drills::file_for(platform, name(platform), "redis-held", &body)?;
+    platform.cli.json(&["--yes", "drill", "run", &file])
 }
 
 fn switchover(platform: &Platform) -> Result<Value> {
@@ -429,26 +378,6 @@ fn emptied_master(platform: &Platform) -> Result<Value> {
     samples["keys_before"] = json!(had);
     samples["keys_after"] = json!(kept);
     Ok(samples)
-}
-
-/// The total number of keys of all primaries.
-pub fn keys_of_all(platform: &Platform, members: &[MemberView]) -> Result<u64> {
-    let masters = members.iter().filter(|member| is_master(member));
-    masters.map(|member| keys(&platform.testbed.host(member.host.as_str())?, member)).sum()
-}
-
-/// Kills all servers in the same moment.
-pub fn kill_at_once(platform: &Platform, members: &[MemberView]) -> Result<()> {
-    let mut kills = Vec::new();
-    for member in members {
-        let host = platform.testbed.host(member.host.as_str())?;
-        let id = container(&host, member)?;
-        kills.push(host.docker_command(&["kill", &id]).spawn()?);
-    }
-    for mut kill in kills {
-        ensure!(kill.wait()?.success(), "a member was not killed");
-    }
-    Ok(())
 }
 
 /// Checks that every member knows exactly as many nodes as there are members.

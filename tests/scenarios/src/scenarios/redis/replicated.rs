@@ -28,18 +28,10 @@ const SPELL: Duration = Duration::from_secs(20);
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "redis-replicated-kill",
-        what: "the killed primary of a replicated Redis restarts and keeps its role, without a lost write",
+        what: "the killed primary of a replicated Redis restarts and keeps its role, without a lost write; if it cannot restart, the replica is promoted, and the two never write concurrently",
         images: image_sets::REDIS,
         runs: 5,
-        act: kill,
-        ..Scenario::DEFAULT
-    },
-    Scenario {
-        name: "redis-replicated-held",
-        what: "the replica is promoted when the killed primary of a replicated Redis cannot restart, and the two never write concurrently",
-        images: image_sets::REDIS,
-        runs: 5,
-        act: kill_held,
+        act: |platform| Ok(json!({ "restarted": kill(platform)?, "held": kill_held(platform)? })),
         ..Scenario::DEFAULT
     },
     Scenario {

@@ -17,7 +17,6 @@ use crate::platform::{Platform, exec};
 use crate::scenarios::network::audiences::container;
 use crate::specs;
 use crate::suite::{Effect, Scenario};
-use crate::threads::concurrently;
 use crate::writer::{CA, Writer, connections_of, judge_losses, trust};
 
 const WHOLE: Duration = Duration::from_secs(240);
@@ -46,16 +45,7 @@ pub const SCENARIOS: &[Scenario] = &[
         act: broken_image,
         ..Scenario::DEFAULT
     },
-    Scenario {
-        name: "s3-full-stop",
-        what: "S3 recovers with every acknowledged object after all servers are killed at once",
-        images: image_sets::S3,
-        runs: 3,
-        act: full_stop,
-        ..Scenario::DEFAULT
-    },
     super::dead_host::COMPARED,
-    super::sdk::SDK,
     super::transfers::TRANSFERS,
     crate::scenarios::all_engines::drills::S3,
     super::metrics::METRICS,
@@ -88,11 +78,11 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "s3-rolling-update",
-        what: "S3 is updated to another image without a lost object, and fewer than 5 % of the requests fail",
+        what: "S3 is updated to another image without a lost object; no request of boto3 fails with its default retries, and fewer than 5 % fail without retries",
         images: image_sets::S3,
         runs: 3,
         medians: &[("failed_percent", 1.0)],
-        act: rolling_update,
+        act: |platform| super::sdk::without_failures(platform, rolling_update),
         ..Scenario::DEFAULT
     },
     Scenario {
@@ -197,25 +187,6 @@ pub fn create(platform: &Platform) -> Result<Value> {
     )
 }
 
-/// Restarts all members in turn, under writes.
-pub fn rolling_restart(platform: &Platform) -> Result<Value> {
-    let service = platform.wait_healthy(name(platform), WHOLE)?;
-    let before = starts(platform, &service)?;
-    let writer = writer(platform, "restart", None)?;
-    let begin = Instant::now();
-    platform.cli.run(&["--yes", "service", "restart", name(platform)])?;
-    let took = begin.elapsed().as_secs_f64();
-    let after = starts(platform, &platform.wait_healthy(name(platform), WHOLE)?)?;
-    ensure!(
-        before.iter().all(|(slot, at)| after.get(slot).is_some_and(|now| now != at)),
-        "not all restarted"
-    );
-    let mut samples = finish(platform, writer)?;
-    samples["took_s"] = json!(took);
-    judge_failed(&samples)?;
-    Ok(samples)
-}
-
 /// The percentage of requests that may fail in one run. The target of 1 % applies to the median, because a busy machine
 /// starts servers more slowly and sends fewer requests.
 const FAILED_MAX: f64 = 5.0;
@@ -227,7 +198,7 @@ fn judge_failed(samples: &Value) -> Result<()> {
 }
 
 /// Updates to another build of the server, under writes.
-pub fn rolling_update(platform: &Platform) -> Result<Value> {
+fn rolling_update(platform: &Platform) -> Result<Value> {
     let writer = writer(platform, "update", None)?;
     let from = platform.service(name(platform))?.revision;
     let begin = Instant::now();
@@ -267,23 +238,6 @@ pub fn broken_image(platform: &Platform) -> Result<Value> {
     platform.apply(&spec(platform, specs::S3_IMAGE))?;
     platform.wait_healthy(name(platform), WHOLE)?;
     Ok(json!({ "reason": reason, "writes": samples }))
-}
-
-/// Kills all members at once. They must recover automatically.
-pub fn full_stop(platform: &Platform) -> Result<Value> {
-    let service = platform.wait_healthy(name(platform), WHOLE)?;
-    let writer = writer(platform, "full-stop", None)?;
-    concurrently(&service.members, |member| {
-        let host = platform.testbed.host(member.host.as_str())?;
-        host.docker(&["kill", &container(&host, member)?], DOCKER)
-    })?;
-    let begin = Instant::now();
-    sleep(Duration::from_secs(2));
-    platform.wait_healthy(name(platform), WHOLE)?;
-    let healthy = begin.elapsed().as_secs_f64();
-    let mut samples = finish(platform, writer)?;
-    samples["healthy_after_s"] = json!(healthy);
-    Ok(samples)
 }
 
 /// Waits until the service is healthy, which includes healing every drive.

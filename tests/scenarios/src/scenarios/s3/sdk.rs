@@ -1,4 +1,4 @@
-//! A client with boto3's default retries, during a rolling restart of S3.
+//! A client with boto3's default retries, which must not notice a change to S3.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -7,22 +7,10 @@ use anyhow::{Context, Result, ensure};
 use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use super::cluster::{name, rolling_restart};
+use super::cluster::name;
 use crate::clock::wait;
-use crate::image_sets;
 use crate::platform::{Platform, exec};
-use crate::suite::Scenario;
 use crate::writer::{CA, connections_of};
-
-pub const SDK: Scenario = Scenario {
-    name: "s3-sdk",
-    what: "a rolling restart of S3 fails no request of boto3 with its default retries, and fewer than 5 % without retries",
-    images: image_sets::S3,
-    runs: 3,
-    medians: &[("without_retries_failed_percent", 1.0)],
-    act: no_failures,
-    ..Scenario::DEFAULT
-};
 
 /// Debian's Python, which has boto3, unlike another one that may be first in `PATH`.
 const PYTHON: &str = "/usr/bin/python3";
@@ -34,19 +22,20 @@ const BEGUN: Duration = Duration::from_secs(30);
 const ENDED: Duration = Duration::from_secs(120);
 const AROUND: Duration = Duration::from_secs(3);
 
-fn no_failures(platform: &Platform) -> Result<Value> {
+/// Runs `change` beside the client, and adds the client's summary to its samples.
+pub fn without_failures(platform: &Platform, change: fn(&Platform) -> Result<Value>) -> Result<Value> {
     let host = platform.hosts()?.into_iter().next().context("no host")?;
     begin(platform, &host)?;
     sleep(AROUND);
-    let restarted = rolling_restart(platform);
+    let samples = change(platform);
     sleep(AROUND);
     let saw = end(&host)?;
-    let restarted = restarted?;
+    let mut samples = samples?;
     let failed = saw["failed"].as_array().context("no list of failures")?;
     ensure!(saw["tried"].as_u64() > Some(100), "too little was tried: {saw}");
     ensure!(failed.is_empty(), "{} of {} failed: {failed:?}", failed.len(), saw["tried"]);
-    Ok(json!({ "acked": restarted["acked"], "acked_lost": restarted["acked_lost"], "sdk": saw,
-               "max_gap_ms": restarted["max_gap_ms"], "without_retries_failed_percent": restarted["failed_percent"] }))
+    samples["sdk"] = saw;
+    Ok(samples)
 }
 
 /// Starts the client with one proxy's address, as most applications are configured.
