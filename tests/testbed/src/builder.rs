@@ -1,6 +1,7 @@
 //! The operator's Docker and the image archives, both provided by the scripts in tests/images.
 
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
@@ -11,6 +12,8 @@ use crate::config::{Config, image_script};
 /// Prints the engine's environment and an empty line, then keeps the engine in use until standard input closes.
 const HOLD: &str =
     "env | grep -E '^(DOCKER_(HOST|BUILDKIT)|DEBIAN_(SECURITY_)?MIRROR|PIP_INDEX_URL|GOPROXY)='; echo; cat";
+/// The maker's plugin from conda-forge. Debian 12 has none.
+const BUILDX: &str = "docker-buildx=0.34.1";
 
 /// A private Docker Engine on this machine that reaches the package mirrors but no public registry. It runs at least
 /// until this value is dropped; its layer cache is permanent and shared with other testbeds.
@@ -40,6 +43,21 @@ impl Builder {
     /// DOCKER_HOST, and the mirrors under the names of their build arguments.
     pub fn environment(&self) -> &[(String, String)] {
         &self.environment
+    }
+
+    /// The variables that make `docker build` use BuildKit instead of the classic builder. Installs buildx if necessary.
+    pub fn buildkit(config: &Config) -> Result<[(String, String); 2]> {
+        let prefix = config.cache_dir.join(BUILDX.replace('=', "-"));
+        if !prefix.exists() {
+            let options = "create --yes --quiet --no-deps --override-channels --channel conda-forge --prefix";
+            let status =
+                Command::new("micromamba").args(options.split(' ')).arg(&prefix).arg(BUILDX).status();
+            ensure!(status.context("running micromamba")?.success(), "{BUILDX} was not installed");
+        }
+        if !prefix.join("cli-plugins").exists() {
+            symlink("bin", prefix.join("cli-plugins"))?;
+        }
+        Ok([("DOCKER_BUILDKIT".into(), "1".into()), ("DOCKER_CONFIG".into(), prefix.display().to_string())])
     }
 
     /// The mirrors, for `images.build_args`.

@@ -14,12 +14,13 @@ use serde_json::{Value, json};
 
 use crate::clock::step;
 use crate::platform::{Platform, exec};
+use crate::specs;
 use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "platform-create",
-        what: "the install guide's commands create a platform from the Debian package on three empty hosts, and its drill passes",
+        what: "the install guide's commands create a platform from the Debian package on three empty hosts, BuildKit builds its images, and its drill passes",
         runs: 3,
         effect: Effect::Creates,
         act: four_commands,
@@ -246,10 +247,13 @@ fn four_commands(platform: &Platform) -> Result<Value> {
         config.cache_dir = fresh(&cold)?;
     }
     let builder = Builder::start(&config)?;
-    operator.environment.extend(builder.environment().iter().cloned());
+    operator.environment.extend(builder.environment().iter().cloned().chain(Builder::buildkit(&config)?));
     let start = Instant::now();
     step("muster apply", || operator.run("--yes apply platform.yaml"))?;
     let apply_s = start.elapsed().as_secs_f64();
+    let made_by =
+        hosts[0].docker(&["history", "--format", "{{.Comment}}", specs::IMAGE], Duration::from_secs(30))?;
+    ensure!(made_by.contains("buildkit"), "BuildKit did not build {}: {made_by}", specs::IMAGE);
     let drill = "--yes -o json drill run kill-primary --service pg-main";
     let report: Value = serde_json::from_str(&step("muster drill run", || operator.run(drill))?)?;
     ensure!(report["passed"] == true && report["lost"] == 0, "the drill did not pass: {report}");

@@ -1,19 +1,18 @@
 //! Operators' machines on which Docker's default result is not the image to deploy.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
 use anyhow::Result;
 use muster_model::image::layers::content_id;
-use muster_testbed::{Store, Testbed};
+use muster_testbed::{Builder, Store, Testbed};
 use serde_json::{Value, json};
 
 use super::project::{Case, Project, QUICK, SERVE, SOON, ends};
 use crate::scenarios::install::provision::succeeded;
 
 pub const CASES: &[Case] = &[("buildx", buildx), ("arm-laptop", arm_laptop)];
-const BUILDX: &str = "docker-buildx=0.34.1";
 /// Makes Docker prefer arm64 wherever no platform is named, as it does on such a machine.
 const ARM_DOCKER: &str = r#"#!/bin/sh
 PATH=${PATH#*:}
@@ -45,20 +44,13 @@ fn wrap_docker(project: &Project<'_>, command: &mut Command, script: &str) -> Re
 }
 
 fn buildx(project: &Project<'_>) -> Result<()> {
-    let prefix = project.platform.testbed.config().cache_dir.join(BUILDX.replace('=', "-"));
-    if !prefix.exists() {
-        let options = "create --yes --quiet --no-deps --override-channels --channel conda-forge --prefix";
-        succeeded(Command::new("micromamba").args(options.split(' ')).arg(&prefix).arg(BUILDX))?;
-    }
-    let config = tempfile::tempdir()?;
-    symlink(prefix.join("bin"), config.path().join("cli-plugins"))?;
     project.create(&format!("site: {{ {QUICK} }}"), "v-one", SERVE)?;
     project.write("index.html", "v-two")?;
     // BuildKit takes no image ID, and this name is in no registry.
     project.write("Dockerfile", "FROM deploy.invalid/site:latest\nCOPY index.html /www/\n")?;
     let mut deploy = project.command(&project.platform.cli, "deploy");
     wrap_docker(project, &mut deploy, CACHE_ONLY_DOCKER)?;
-    ends(deploy.env("DOCKER_BUILDKIT", "1").env("DOCKER_CONFIG", config.path()).spawn()?, 0, "")?;
+    ends(deploy.envs(Builder::buildkit(project.platform.testbed.config())?).spawn()?, 0, "")?;
     project.runs("site", "v-two")
 }
 
