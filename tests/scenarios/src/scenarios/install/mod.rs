@@ -3,6 +3,7 @@
 pub mod bring_up;
 pub mod provision;
 mod reinstall;
+mod released;
 pub mod tour;
 pub mod tutorial;
 pub mod uninstall;

@@ -1,19 +1,19 @@
-//! A platform that 0.2.0 created with its own images, data and backups is upgraded to this version.
+//! Platforms that earlier releases created with their own images, data and backups are upgraded to this version.
 
-use std::fs;
-use std::path::Path;
-use std::process::Command;
 use std::thread::sleep;
 
 use anyhow::{Context, Result, ensure};
+use muster_model::view::UpdateView;
 use serde_json::{Value, json};
 
-use super::provision::{checkout, succeeded};
-use super::upgrade::{WATCHED, install_release};
-use crate::clock::{step, wait};
+use super::provision::succeeded;
+use super::released::install_with_images;
+use super::upgrade::WATCHED;
+use crate::cases;
+use crate::clock::{now_ms, step, wait};
 use crate::platform::Platform;
-use crate::releases;
-use crate::scenarios::all_engines::platform::wait_whole;
+use crate::scenarios::all_engines::platform::{end, wait_whole, writers};
+use crate::scenarios::apps::deploy::project::Project;
 use crate::scenarios::backups::commands::{self, SOON};
 use crate::scenarios::backups::repository::Repository;
 use crate::scenarios::backups::s3::request;
@@ -23,16 +23,44 @@ use crate::suite::{Effect, Scenario};
 
 pub const SCENARIOS: &[Scenario] = &[Scenario {
     name: "upgrade-release",
-    what: "a platform of 0.2.0 is upgraded without a restart, fails over during a bulk load, and restores the backups of 0.2.0",
-    images: &["backup", "backup-mariadb-11", "backup-postgres-17", "backup-redis-8", "backup-s3", "minio"],
+    what: "platforms of 0.4.0 and 0.2.0 are upgraded under writes without a restart, fail over during a bulk load, and restore their earlier backups",
+    images: &[
+        "backup",
+        "backup-mariadb-11",
+        "backup-postgres-17",
+        "backup-redis-8",
+        "backup-s3",
+        "mariadb-11",
+        "minio",
+        "redis-8",
+        "traefik",
+    ],
     effect: Effect::Spends,
     act: run,
     ..Scenario::DEFAULT
 }];
 
-const RELEASE: &str = "0.2.0";
-const IMAGES: &str = "backup backup-mariadb-11 backup-postgres-17 backup-redis-8 busybox etcd haproxy-3 mariadb-11 minio \
-                      postgres-17 redis-8 traefik";
+struct Release {
+    version: &'static str,
+    /// Those whose content has changed since.
+    images: &'static str,
+    /// Takes the pending updates.
+    update: fn(&Project<'_>) -> Result<()>,
+}
+
+const RELEASES: [Release; 2] = [
+    Release {
+        version: "0.4.0",
+        images: "backup backup-mariadb-11 backup-postgres-17 backup-redis-8 backup-s3 minio postgres-17",
+        update: update_all,
+    },
+    Release {
+        version: "0.2.0",
+        images: "backup backup-mariadb-11 backup-postgres-17 backup-redis-8 busybox etcd haproxy-3 mariadb-11 minio \
+                 postgres-17 redis-8 traefik",
+        update: update_with_flags,
+    },
+];
 const S3_UPDATE: &str = "service update files --image muster/minio:2026-02-12-p2";
 const WITH_DATA: [&str; 5] = ["db", "rows", "keys", "files", "shop"];
 const SERVICES: &str = r#"  db: { kind: postgres }
@@ -52,21 +80,6 @@ const SERVICES: &str = r#"  db: { kind: postgres }
     stop: { timeout: 1s }
     routes: [{ host: shop.example.test }]
 "#;
-
-/// Builds the images from the release's own recipes, for the hosts that are created next. Returns their archives, one on each line.
-pub(super) fn seed_released_images(platform: &Platform, release: &str, images: &str) -> Result<String> {
-    let source = tempfile::tempdir()?;
-    let unpack = format!("git archive {release} deploy/images tests/images | tar -x -C \"$0\"");
-    succeeded(Command::new("sh").args(["-c", &unpack]).arg(source.path()).current_dir(checkout()?))?;
-    // Other tests run the builder's images by these names.
-    let script = source.path().join("tests/images/build");
-    fs::write(&script, fs::read_to_string(&script)?.replace("muster-cache/", "muster-released/"))?;
-    let mut build = Command::new(script);
-    build.arg("--archives").args(images.split(' ')).env("MUSTER_CACHE", &platform.testbed.config().cache_dir);
-    let archives = succeeded(build.env("MUSTER_BIN_DIR", &platform.testbed.config().bin_dir))?;
-    platform.testbed.seed(&archives.lines().map(Path::new).collect::<Vec<_>>())?;
-    Ok(archives)
-}
 
 fn exec(platform: &Platform, service: &str, words: &[&str]) -> Result<String> {
     let member = platform.service(service)?.members.first().context("no member")?.slot.to_string();
@@ -97,71 +110,109 @@ fn expect(platform: &Platform, word: &str) -> Result<()> {
     Ok(())
 }
 
-/// Overwrites the data, and restores these backups of [`WITH_DATA`].
-fn restore(platform: &Platform, backups: &[Value]) -> Result<()> {
+/// What the earlier release has stored in the repository.
+struct Saved {
+    /// One for each of [`WITH_DATA`].
+    backups: Vec<Value>,
+    /// A time after the backups, for which PostgreSQL needs archived WAL.
+    instant: String,
+}
+
+fn save(released: &Platform) -> Result<Saved> {
+    WITH_DATA.iter().try_for_each(|service| commands::wait_for(released, service, "last").map(drop))?;
+    wait("writes", SOON, || write(released, "saved"))?;
+    let backups =
+        WITH_DATA.iter().map(|service| commands::back_up(released, service)).collect::<Result<_>>()?;
+    sql(released, "db", "CREATE TABLE later AS SELECT 'before' AS word")?;
+    let instant = commands::instant(now_ms());
+    sql(released, "db", "UPDATE later SET word = 'after'")?;
+    Ok(Saved { backups, instant })
+}
+
+/// Overwrites the data, and restores each backup and the instant.
+fn restore(platform: &Platform, saved: &Saved) -> Result<()> {
     wait("writes", SOON, || write(platform, "overwritten"))?;
-    for (service, backup) in WITH_DATA.iter().zip(backups) {
+    for (service, backup) in WITH_DATA.iter().zip(&saved.backups) {
         let id = backup["id"].as_str().context("no id")?;
         step(&format!("muster restore {service}"), || {
             commands::restore(platform, &[service, "--backup", id])
         })?;
     }
-    expect(platform, "saved")
+    expect(platform, "saved")?;
+    step("muster restore db --at", || commands::restore(platform, &["db", "--at", &saved.instant]))?;
+    let word = wait("PostgreSQL responds", SOON, || sql(platform, "db", "SELECT word FROM later"))?;
+    ensure!(word.trim() == "before", "at {}, PostgreSQL has `{word}`", saved.instant);
+    Ok(())
 }
 
-fn update_images(platform: &Platform, spec: &str) -> Result<()> {
+fn update_all(project: &Project<'_>) -> Result<()> {
+    project.admin("update --check", 2, "files/image")?;
+    project.admin("update", 0, "No updates are pending.")?;
+    project.admin("plan platform.yaml", 0, "").map(drop)
+}
+
+/// With the commands that predate `muster update`.
+fn update_with_flags(project: &Project<'_>) -> Result<()> {
+    let platform = project.platform;
     let named = || {
         let pending = platform.status()?.updates;
         anyhow::Ok(["image", "backup-images"].map(|code| pending.iter().any(|update| update.code == code)))
     };
     ensure!(named()? == [true; 2], "status does not name both updates");
-    platform.cli.run(&format!("--yes {S3_UPDATE}").split(' ').collect::<Vec<_>>())?;
-    let path = platform.write_spec("spec.yaml", spec)?;
-    platform.cli.run(&["--yes", "apply", "--upgrade-backups", &path.to_string_lossy()])?;
+    project.admin(S3_UPDATE, 0, "")?;
+    project.admin("apply --upgrade-backups platform.yaml", 0, "")?;
     ensure!(named()? == [false; 2], "status still names an update");
     // `kept` is never restored. A restore creates a new member, which has every correction.
     let has_package =
         || exec(platform, "kept", &["ls", "/muster/scripts"]).map(|it| it.contains("muster_mariadb"));
     ensure!(!has_package()?, "MariaDB has its correction without --upgrade-members");
-    platform.cli.run(&["--yes", "apply", "--upgrade-members", &path.to_string_lossy()])?;
+    project.admin("apply --upgrade-members platform.yaml", 0, "")?;
     ensure!(has_package()?, "MariaDB lacks its correction after --upgrade-members");
     Ok(())
 }
 
-fn run(platform: &Platform) -> Result<Value> {
-    step("the images of 0.2.0", || seed_released_images(platform, &releases::commit(RELEASE)?, IMAGES))?;
-    let released = install_release(platform, &releases::binaries(RELEASE)?)?;
-    released.up()?;
-    let repository = Repository::start(&released)?;
-    repository.set_secrets(&released)?;
-    let spec = repository.spec(&released, &["verify: never"], &[SERVICES.to_owned()])?;
-    step("0.2.0 applies the spec", || released.apply(&spec))?;
-    let backups = step("0.2.0 backs up the data", || {
-        WITH_DATA.iter().try_for_each(|service| commands::wait_for(&released, service, "last").map(drop))?;
-        wait("writes", SOON, || write(&released, "saved"))?;
-        WITH_DATA.iter().map(|service| commands::back_up(&released, service)).collect::<Result<Vec<_>>>()
-    })?;
-    wait_whole(&released)?;
-
+/// Returns the counts of the writes.
+fn upgrade(released: &Platform, platform: &Platform) -> Result<Value> {
     let hosts = platform.hosts()?;
+    let writers = writers(released, &hosts[0])?;
     let before = all_starts(&hosts)?;
     let mut upgrade = platform.cli.command(&["--yes", "upgrade", "--ssh"]);
     upgrade.args(hosts.iter().map(|host| format!("root@{}", host.address())));
-    step("muster upgrade --ssh", || succeeded(upgrade.env("PATH", platform.testbed.ssh().path())))?;
+    succeeded(upgrade.env("PATH", platform.testbed.ssh().path()))?;
     sleep(WATCHED);
     expect(platform, "saved")?;
     let after = all_starts(&hosts)?;
     ensure!(after == before, "containers were restarted: {before:?} became {after:?}");
-    step("the S3 proxies have the request filter", || {
-        request(platform, &hosts[0], ("GET", "note?select-type=2", ""), "501")
-    })?;
+    end(writers, &[])
+}
 
+fn upgrade_from(platform: &Platform, release: &Release) -> Result<Value> {
+    let released = install_with_images(platform, release.version, release.images)?;
+    released.up()?;
+    let (repository, project) = (Repository::start(&released)?, Project::new(platform)?);
+    repository.set_secrets(&released)?;
+    let spec = repository.spec(&released, &["verify: never"], &[SERVICES.to_owned()])?;
+    let spec = format!("{spec}images: {{ build_args: {} }}\n", project.builder.build_args());
+    project.write("platform.yaml", &spec)?;
+    step("the release applies the spec", || released.apply(&spec))?;
+    let saved = step("the release backs up the data", || save(&released))?;
+    wait_whole(&released)?;
+
+    let writes = step("muster upgrade --ssh", || upgrade(&released, platform))?;
+    step("the S3 proxies have the request filter", || {
+        request(platform, &platform.hosts()?[0], ("GET", "note?select-type=2", ""), "501")
+    })?;
     step("the primary's host loses power during a bulk load", || lose_primary(platform, "db")?.start())?;
     wait_whole(platform)?;
     expect(platform, "saved")?;
-    restore(platform, &backups).context("with the backup images of 0.2.0")?;
-    step("the updates that status names", || update_images(platform, &spec))?;
+    restore(platform, &saved).context("with the release's images")?;
+    let pending = Vec::from_iter(wait_whole(platform)?.updates.iter().map(UpdateView::name));
+    step("the pending updates", || (release.update)(&project))?;
     wait_whole(platform)?;
-    restore(platform, &backups).context("with the current backup images")?;
-    Ok(json!({ "restored": WITH_DATA }))
+    restore(platform, &saved).context("after the updates")?;
+    Ok(json!({ "writes": writes, "updates": pending, "restored": WITH_DATA }))
+}
+
+fn run(platform: &Platform) -> Result<Value> {
+    cases::run(&RELEASES.each_ref().map(|release| (release.version, move || upgrade_from(platform, release))))
 }

@@ -9,11 +9,10 @@ use muster_model::view::UpdateView;
 use serde_json::Value;
 
 use super::provision::succeeded;
-use super::upgrade::{WATCHED, install_release};
-use super::upgrade_release::seed_released_images;
+use super::released::install_with_images;
+use super::upgrade::WATCHED;
 use crate::clock::{step, wait};
 use crate::platform::Platform;
-use crate::releases;
 use crate::scenarios::all_engines::platform::{end, wait_whole, writers};
 use crate::scenarios::apps::deploy::project::{Project, SERVE};
 use crate::scenarios::backups::commands;
@@ -48,13 +47,8 @@ const BUILDS: Duration = Duration::from_secs(1_200);
 
 /// Hosts with the binaries and the images of the release, and without the current backup images.
 fn install(platform: &Platform) -> Result<Platform> {
-    let archives =
-        step("the images of 0.3.0", || seed_released_images(platform, &releases::commit(RELEASE)?, IMAGES))?;
-    let released = install_release(platform, &releases::binaries(RELEASE)?)?;
+    let released = install_with_images(platform, RELEASE, IMAGES)?;
     for host in released.hosts()? {
-        archives
-            .lines()
-            .try_for_each(|archive| host.docker(&["load", "--input", archive], BUILDS).map(drop))?;
         host.docker(&["rmi", "--force", "muster/backup:3", "muster/backup:3-postgres-17"], BUILDS)?;
     }
     released.up()?;
