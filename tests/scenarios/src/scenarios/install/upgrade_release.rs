@@ -66,7 +66,7 @@ const WITH_DATA: [&str; 5] = ["db", "rows", "keys", "files", "shop"];
 const SERVICES: &str = r#"  db: { kind: postgres }
   rows: { kind: mariadb, mode: single }
   kept: { kind: mariadb, mode: single }
-  keys: { kind: redis, mode: single }
+  keys: { kind: redis, mode: single, network: dbnet }
   files: { kind: s3 }
   edge: { kind: gateway, drain: { delay: 0s, timeout: 1s } }
   shop:
