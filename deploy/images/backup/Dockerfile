@@ -79,3 +79,4 @@ ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/bin HOME=/tmp LANG=C.UTF-8 PYTHONPAT
 USER 9480:9480
 ENTRYPOINT ["/usr/bin/tini", "--"]
 COPY muster_backup /opt/muster-backup/muster_backup
+LABEL muster.recipe=1

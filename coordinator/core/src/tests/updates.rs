@@ -166,6 +166,31 @@ pub(super) fn unpatched() -> World {
 }
 
 #[test]
+fn a_backup_image_of_0_4_needs_a_rebuild() {
+    let backups = json!({ "kind": "backup", "image": "muster/backup:3" });
+    let db = json!({ "kind": "postgres", "version": "17", "backup": true });
+    let mut world = World::for_apps(3);
+    world.must(CommandKind::RaiseFormat { to: FORMAT_5 });
+    world.apply_with_backups(&json!({ "db": db, "muster-backup": backups }), &json!({ "verify": "never" }));
+    world.run_for(Millis::seconds(30));
+    let content = Content::Local { fingerprint: "sha256:a".to_owned(), architecture: "amd64".to_owned() };
+    world.must(CommandKind::PinImage {
+        service: name("db-backup"),
+        revision: muster_model::ids::Revision(1),
+        replaces: None,
+        pin: Pin { image: "muster/backup:3-postgres-17".to_owned(), content },
+    });
+    let is_pending = [None, Some(1)].map(|recipe| {
+        let (facts, at) =
+            (Arc::make_mut(&mut world.state.hosts.get_mut(&host_id(1)).unwrap().facts), world.state.at);
+        facts.builds.insert("a".to_owned(), Build { at, recipe });
+        world.pending_updates().contains("db-backup/backup-masks (rolling restart)")
+    });
+    assert_eq!(is_pending, [true, false]);
+    assert!(updates::exists(&world.state, "db-backup/backup-masks"));
+}
+
+#[test]
 fn packages_and_images_become_due_with_age() {
     let mut world = unpatched();
     assert_eq!(world.pending_updates(), "db/postgres-packages (rolling restart)");

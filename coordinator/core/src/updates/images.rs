@@ -26,12 +26,26 @@ struct Rebuild {
     reason: &'static str,
 }
 
-const REBUILDS: &[Rebuild] = &[Rebuild {
-    code: "postgres-packages",
-    images: &["muster/postgres:17", "muster/postgres:18"],
-    recipe: 2,
-    reason: "pg_cron, pg_partman and HypoPG are available, and time zone aliases such as US/Eastern work",
-}];
+const REBUILDS: &[Rebuild] = &[
+    Rebuild {
+        code: "postgres-packages",
+        images: &["muster/postgres:17", "muster/postgres:18"],
+        recipe: 2,
+        reason: "pg_cron, pg_partman and HypoPG are available, and time zone aliases such as US/Eastern work",
+    },
+    Rebuild {
+        code: "backup-masks",
+        images: &[
+            "muster/backup:3-postgres-15",
+            "muster/backup:3-postgres-17",
+            "muster/backup:3-postgres-18",
+            "muster/backup:3-mariadb-10.11",
+            "muster/backup:3-mariadb-11.8",
+        ],
+        recipe: 1,
+        reason: "a clone's mask fails if it changes nothing, data that it cannot see is removed, and backups use half of the cores",
+    },
+];
 
 /// The label `muster.recipe` of the current drill writer.
 const WRITER_RECIPE: u32 = 1;

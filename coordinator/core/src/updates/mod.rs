@@ -14,6 +14,7 @@ use muster_model::view::{Cost, Diagnostic, PlanView, Severity, Topic, UpdateView
 use muster_spec::{Parsed, Places};
 
 use crate::facts::{jobs, policy_of};
+use crate::kinds::backup::is_backup;
 use crate::reconcile::starts_first;
 use crate::spec::newer_settings;
 use crate::state::{Member, Rendering, State};
@@ -38,7 +39,7 @@ enum Change {
     Rebuild,
 }
 
-/// A service of the spec, with its children.
+/// A service of the spec with its children, or the backup containers of one.
 struct Subject<'a> {
     state: &'a State,
     name: &'a Name,
@@ -75,6 +76,11 @@ fn all(state: &State, is_plan: bool) -> Vec<Update> {
         found.extend(settings::of(&subject, platform));
         found.extend(manifests::of(&subject).or_else(|| images::advisory(&subject)));
         found.extend(images::backups(&subject).into_iter().chain(images::rebuilds(&subject)));
+        for (name, row) in state.children(name) {
+            if is_backup(&row.spec) && patching::is_permanent(state, name) {
+                found.extend(images::rebuilds(&Subject { state, name, spec: &row.spec, is_plan }));
+            }
+        }
     }
     found.sort_by_key(|update| update.view.severity);
     found
@@ -112,8 +118,8 @@ fn security_warning(update: &UpdateView) -> Option<String> {
 #[must_use]
 pub fn exists(state: &State, name: &str) -> bool {
     let (service, code) = name.split_once('/').map_or((None, name), |(service, code)| (Some(service), code));
-    let mut rows =
-        state.services.iter().filter(|(it, _)| service.is_none_or(|own| own == state.root(it).as_str()));
+    let is_named = |it: &Name| service.is_none_or(|own| own == it.as_str() || own == state.root(it).as_str());
+    let mut rows = state.services.iter().filter(|(it, _)| is_named(it));
     rows.any(|(_, row)| {
         let corrections = crate::kinds::corrections(&row.spec).iter().map(|it| it.code);
         corrections

@@ -72,7 +72,8 @@ impl Controls {
             self.plan_change(taken).await.map(|(spec, plan)| (spec, plan.affected))?
         };
         let named = updates::pending(&state).into_iter().filter(|it| request.updates.contains(&it.name()));
-        let named: BTreeSet<Name> = named.filter_map(|it| it.service).collect();
+        let named: BTreeSet<Name> =
+            named.filter_map(|it| Some(state.root(it.service.as_ref()?).clone())).collect();
         let pinned = pins.keys().map(|name| state.root(name));
         let affected: BTreeSet<&Name> = affected.iter().flatten().chain(&named).chain(pinned).collect();
         let needs = simulated::in_place(|| image_review::needs_after(&state, &spec, self.now(&state)));

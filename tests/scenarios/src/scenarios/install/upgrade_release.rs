@@ -146,8 +146,14 @@ fn restore(platform: &Platform, saved: &Saved) -> Result<()> {
 }
 
 fn update_all(project: &Project<'_>) -> Result<()> {
+    let has_fix = || {
+        let file = "/opt/muster-backup/muster_backup/postgres/leftovers.py";
+        exec(project.platform, "db-backup", &["test", "-e", file]).is_ok()
+    };
+    ensure!(!has_fix(), "the backup containers do not run the release's image");
     project.admin("update --check", 2, "files/image")?;
     project.admin("update", 0, "No updates are pending.")?;
+    ensure!(has_fix(), "no update is pending, but the backup containers run the release's image");
     project.admin("plan platform.yaml", 0, "").map(drop)
 }
 
