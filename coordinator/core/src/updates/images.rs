@@ -43,7 +43,7 @@ const REBUILDS: &[Rebuild] = &[
             "muster/backup:3-mariadb-11.8",
         ],
         recipe: 1,
-        reason: "a clone's mask fails if it changes nothing, data that it cannot see is removed, and backups use half of the cores",
+        reason: "the present backup image can leave unmasked data in a masked clone; refresh such clones after this update",
     },
 ];
 
