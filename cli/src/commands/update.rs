@@ -1,12 +1,13 @@
 //! `muster update`: takes pending updates, one service at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use muster_model::ids::Name;
 use muster_model::spec::BACKUP_SERVICE;
-use muster_model::view::{Cost, PlatformView, TakenView, UpdateView};
+use muster_model::view::{Cost, PlatformView, ServiceView, TakenView, UpdateView};
 use muster_proto::control::TakeUpdatesRequest;
 use tokio::time::Instant;
 
@@ -32,7 +33,7 @@ pub async fn run(app: &App, args: &UpdateArgs) -> Result<Exit> {
     let mut view = client.status(CALL_RETRY).await?;
     require_known(&client, &view, &args.names).await?;
     let is_taken = |it: &&UpdateView| {
-        is_selected(it, &args.names) && (!it.irreversible || args.names.contains(&it.name()))
+        is_selected(it, &view.services, &args.names) && (!it.irreversible || args.names.contains(&it.name()))
     };
     let chosen = Vec::from_iter(view.updates.iter().filter(is_taken).cloned());
     if !args.check && !chosen.is_empty() {
@@ -44,7 +45,7 @@ pub async fn run(app: &App, args: &UpdateArgs) -> Result<Exit> {
         )?;
         view = Box::pin(take_all(app, &client, chosen, args)).await?;
     }
-    view.updates.retain(|update| is_selected(update, &args.names));
+    view.updates.retain(|update| is_selected(update, &view.services, &args.names));
     if console.is_json() {
         console.json(&view.updates)?;
     } else if view.updates.is_empty() {
@@ -60,16 +61,23 @@ pub async fn run(app: &App, args: &UpdateArgs) -> Result<Exit> {
     Ok(if view.updates.is_empty() { Exit::Ok } else { Exit::Changes })
 }
 
-fn is_selected(update: &UpdateView, names: &[String]) -> bool {
-    let full = update.name();
-    names.is_empty() || names.iter().any(|name| *name == full || full.split('/').any(|part| part == name))
+/// The name of a service also selects the updates of its child services.
+fn is_selected(update: &UpdateView, services: &[ServiceView], names: &[String]) -> bool {
+    let parent = |child: &&Name| services.iter().find(|it| it.name == **child)?.owner.as_ref();
+    let is_service = |name: &str| successors(update.service.as_ref(), parent).any(|it| it.as_str() == name);
+    names.is_empty()
+        || names.iter().any(|name| match name.split_once('/') {
+            Some((service, code)) => code == update.code && is_service(service),
+            None => *name == update.code || is_service(name),
+        })
 }
 
 /// A name that selects nothing was either taken already, or is mistyped.
 async fn require_known(client: &Client, view: &PlatformView, names: &[String]) -> Result<()> {
     let is_service = |name: &str| view.services.iter().any(|service| service.name.as_str() == name);
-    let is_pending =
-        |name: &String| view.updates.iter().any(|it| is_selected(it, std::slice::from_ref(name)));
+    let is_pending = |name: &String| {
+        view.updates.iter().any(|it| is_selected(it, &view.services, std::slice::from_ref(name)))
+    };
     let others = Vec::from_iter(names.iter().filter(|name| !is_service(name) && !is_pending(name)).cloned());
     if others.is_empty() { Ok(()) } else { request(client, &others, &Pins::new(), true).await.map(drop) }
 }
@@ -212,7 +220,7 @@ pub(super) async fn roll_out(
 
 #[cfg(test)]
 mod tests {
-    use muster_model::view::Severity;
+    use muster_model::view::{HealthWord, Severity};
 
     use super::*;
     use crate::pages::sample;
@@ -228,6 +236,26 @@ mod tests {
             irreversible: false,
             rebuild: None,
         }
+    }
+
+    #[test]
+    fn a_service_selects_the_updates_of_its_children() {
+        let service = |name, owner: Option<&str>| ServiceView {
+            owner: owner.map(sample::name),
+            ..sample::service(name, "postgres", 1, HealthWord::Healthy, 1)
+        };
+        let services = [service("db", None), service("db-backup", Some("db")), service("cache", None)];
+        let selects = |name: &str, service| {
+            let update = update(service, "masks", Severity::Security, Cost::RollingRestart);
+            is_selected(&update, &services, &[name.to_owned()])
+        };
+        for name in ["db", "db/masks", "db-backup", "db-backup/masks", "masks"] {
+            assert!(selects(name, "db-backup"), "{name}");
+        }
+        for name in ["cache", "cache/masks", "db/zones", "zones"] {
+            assert!(!selects(name, "db-backup"), "{name}");
+        }
+        assert!(!selects("db-backup", "db"));
     }
 
     #[test]
