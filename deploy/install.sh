@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs a release of Muster on Linux or macOS. The release workflow fills in the address of its own release.
 set -eu
+umask 022
 
 from=
 prefix=
@@ -64,8 +65,10 @@ main() {
   suffix=$(platform)
   { mkdir -p "$prefix" && [ -w "$prefix" ]; } || die "cannot write to $prefix: use sudo, or pass --prefix"
 
-  work=$(mktemp -d)
+  # The new binary is run before it is installed, and /tmp may be mounted with noexec.
+  work=$(mktemp -d "$prefix/.muster-install.XXXXXX")
   trap 'rm -rf "$work"' EXIT
+  trap 'exit 1' HUP INT TERM
   download SHA256SUMS
   line=$(grep -E "^[0-9a-f]{64}  muster-[0-9A-Za-z.+-]+-$suffix\.tar\.gz\$" "$work/SHA256SUMS" | tail -n 1)
   [ -n "$line" ] || die "the release has no file for $suffix"
