@@ -176,7 +176,10 @@ impl Remote {
             self.privilege = Privilege::SudoWithPassword(Secret::new(password));
             // Only the password is sent: after a wrong one, sudo would take the script's lines for further attempts.
             output = self.spawn("true", &[], &[]).await?;
-            output.started = output.code == Some(0);
+            if output.code == Some(0) {
+                // sudo-rs before 0.2.6 reads past the password, and discards the script.
+                output = self.execute(":", &[]).await?;
+            }
         }
         if output.started {
             return Ok(());
