@@ -152,6 +152,7 @@ fn update_all(project: &Project<'_>) -> Result<()> {
     };
     ensure!(!has_fix(), "the backup containers do not run the release's image");
     project.admin("update --check", 2, "files/image")?;
+    project.admin("update --check db", 2, "db-backup/backup-masks")?;
     project.admin("update", 0, "No updates are pending.")?;
     ensure!(has_fix(), "no update is pending, but the backup containers run the release's image");
     project.admin("plan platform.yaml", 0, "").map(drop)
