@@ -21,7 +21,7 @@ use crate::container::runtime::docker::DockerEngine;
 use crate::control::{renew, session};
 use crate::faults::injector;
 use crate::images::{self, ImageManager};
-use crate::network::{Network, balancer, dns, floating, ipv6, leases, links, reset};
+use crate::network::{Network, balancer, device_watch, dns, floating, ipv6, leases, links, reset};
 use crate::probes::{disk, prober, watchdog};
 use crate::reconcile::upkeep::keep_network;
 use crate::reconcile::{priorities, worker};
@@ -89,6 +89,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     group.spawn("worker", OnError::Shutdown, worker::run(same(), group.clone()));
     group.spawn("engine", OnError::Shutdown, worker::watch_engine(same(), group.clone()));
     group.spawn("network", OnError::Shutdown, keep_network(same(), Box::new(network), group.clone()));
+    group.spawn("mesh-device", OnError::Shutdown, device_watch::run(same(), group.clone()));
     group.spawn(
         "disk",
         OnError::Shutdown,

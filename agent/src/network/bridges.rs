@@ -17,6 +17,12 @@ pub fn interface_exists(name: &str) -> bool {
     Path::new("/sys/class/net").join(name).exists()
 }
 
+/// The index of the interface of this name. An interface that is created again gets a new one.
+pub(super) fn interface_index(name: &str) -> Option<u32> {
+    let file = Path::new("/sys/class/net").join(name).join("ifindex");
+    std::fs::read_to_string(file).ok()?.trim().parse().ok()
+}
+
 /// The host's state at the start of a pass.
 pub struct Inventory<'a> {
     /// All Docker networks.

@@ -51,6 +51,11 @@ pub async fn ensure(mesh: &Mesh, key_file: &Path, written: &mut Endpoints) -> Re
     Ok(mesh_key::public(private.expose().as_bytes()).unwrap_or_default())
 }
 
+/// Whether `wg` can read the device.
+pub async fn answers() -> bool {
+    Device::read().await.is_ok()
+}
+
 /// Whether the device still has this public key, and the port and peers of the plan.
 pub async fn is_intact(mesh: &Mesh, public_key: &str, written: &Endpoints) -> bool {
     Device::read().await.is_ok_and(|device| {

@@ -12,7 +12,7 @@
 //! | Docker networks | `engine.rs`, `bridges.rs` |
 //! | network faults of drills | `drill.rs` |
 //! | rejecting connections to unreachable hosts | `dead.rs` |
-//! | mesh device, peers, routes | `device.rs`, `mesh.rs`, `routes.rs` |
+//! | mesh device, peers, routes | `device.rs`, `device_watch.rs`, `mesh.rs`, `routes.rs` |
 //! | notifications of changes | `watch.rs` |
 //! | kernel settings, Docker's own chains | `sysctl.rs`, `chain.rs`, `raw.rs` |
 
@@ -23,6 +23,7 @@ mod chain;
 pub(crate) mod command;
 pub(crate) mod dead;
 pub mod device;
+pub mod device_watch;
 pub mod dns;
 pub(crate) mod drill;
 pub mod engine;

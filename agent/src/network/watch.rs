@@ -9,7 +9,8 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
 /// `RTMGRP_LINK`, `RTMGRP_IPV4_IFADDR` and `RTMGRP_IPV4_ROUTE` of linux/rtnetlink.h.
-const ROUTING_GROUPS: u32 = 0x01 | ADDRESS_GROUP | 0x40;
+const ROUTING_GROUPS: u32 = LINK_GROUP | ADDRESS_GROUP | 0x40;
+const LINK_GROUP: u32 = 0x01;
 const ADDRESS_GROUP: u32 = 0x10;
 /// The bit of `NFNLGRP_NFTABLES` of linux/netfilter/nfnetlink.h.
 const NFTABLES_GROUP: u32 = 1 << 6;
@@ -24,6 +25,11 @@ impl Watch {
     /// Starts a new period for links, IPv4 addresses and IPv4 routes. Call it before reading them.
     pub fn reset_routing(&mut self) {
         self.reset(None, ROUTING_GROUPS);
+    }
+
+    /// The same for links alone.
+    pub fn reset_links(&mut self) {
+        self.reset(None, LINK_GROUP);
     }
 
     /// The same for IPv4 addresses alone.

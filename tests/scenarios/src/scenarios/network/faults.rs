@@ -35,7 +35,7 @@ const ECHO: &str = "echo";
 const PORT: u16 = 7_000;
 /// More echoes than can be in transit during a kill. One is requested every 200 ms.
 const ANSWERS: usize = 5;
-/// An agent configures a new mesh device within 5 s, or later on a busy machine. TCP's backoff can double that.
+/// The mesh is back within the detection timeout, or else a replica is replaced. TCP's backoff adds to that.
 const MESH_BACK: Duration = Duration::from_secs(40);
 /// The deadline for faults that should have no effect. The echoes take a second, and the machine may be busy.
 const UNHARMED: Duration = Duration::from_secs(5);
