@@ -1,7 +1,7 @@
 //! `muster-agent mesh-device`: creates and supervises the mesh device. It is a separate unit, so that an agent restart
 //! interrupts no traffic. The agent configures the addresses, peers and keys (`mesh.rs`).
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::bridges::interface_exists;
 use super::command::run;
-use super::names::DEVICE;
+use super::names::{DEVICE, DEVICE_SOCKET};
 
 /// Userspace implementation, used where the kernel has none.
 const PROGRAM: &str = "gotatun";
@@ -25,10 +25,10 @@ const WATCH: Duration = Duration::from_millis(500);
 /// Delay after a failure to create it.
 const TRY_AGAIN: Duration = Duration::from_secs(10);
 
-/// Timeout for the userspace process to create the device.
+/// Timeout for the userspace process to create the device and its control socket.
 const APPEARS: Duration = Duration::from_secs(5);
 
-/// Creates the device whenever it is missing, until SIGTERM or SIGINT.
+/// Creates the device whenever it or its control socket is missing, until SIGTERM or SIGINT.
 ///
 /// A kernel device outlives this process, so restarting the unit interrupts nothing. An existing device is only monitored.
 /// `program` overrides the path of `gotatun`.
@@ -43,7 +43,8 @@ pub async fn serve(program: Option<PathBuf>) -> anyhow::Result<()> {
     let mut child = None;
     loop {
         let mut pause = WATCH;
-        if !interface_exists(DEVICE) {
+        let usable = if child.is_some() { userspace_is_usable() } else { interface_exists(DEVICE) };
+        if !usable {
             stop(child.take()).await;
             match make(program.clone()).await {
                 Ok(made) => child = made,
@@ -76,6 +77,8 @@ async fn make(program: Option<PathBuf>) -> anyhow::Result<Option<Child>> {
              install one of them, or set MUSTER_GOTATUN to its path"
         );
     };
+    // The socket of a killed process must not be taken for that of the new one.
+    tokio::fs::remove_file(DEVICE_SOCKET).await.ok();
     let mut child = Command::new(&program)
         .args(["-f", DEVICE, "--disable-drop-privileges"])
         .stdin(Stdio::null())
@@ -84,7 +87,7 @@ async fn make(program: Option<PathBuf>) -> anyhow::Result<Option<Child>> {
         .with_context(|| format!("cannot start {}", program.display()))?;
     let step = Duration::from_millis(20);
     let mut waited = Duration::ZERO;
-    while !interface_exists(DEVICE) {
+    while !userspace_is_usable() {
         if let Some(status) = child.try_wait()? {
             bail!(
                 "{} exited with {status} before creating the device; check /dev/net/tun",
@@ -92,13 +95,23 @@ async fn make(program: Option<PathBuf>) -> anyhow::Result<Option<Child>> {
             );
         }
         if waited > APPEARS {
-            bail!("{} did not create {DEVICE} within {} s", program.display(), APPEARS.as_secs());
+            bail!(
+                "{} did not create {DEVICE} and {DEVICE_SOCKET} within {} s",
+                program.display(),
+                APPEARS.as_secs()
+            );
         }
         sleep(step).await;
         waited += step;
     }
     tracing::info!(device = DEVICE, program = %program.display(), "userspace WireGuard device created");
     Ok(Some(child))
+}
+
+/// Without its socket, the device can never be configured again. `wg` deletes a socket that refuses a connection, which
+/// includes one that a starting process has bound but does not listen on yet.
+fn userspace_is_usable() -> bool {
+    interface_exists(DEVICE) && Path::new(DEVICE_SOCKET).exists()
 }
 
 /// Kills the userspace process, which does not exit when its device is deleted.

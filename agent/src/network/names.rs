@@ -6,6 +6,9 @@ use sha2::{Digest, Sha256};
 /// The mesh device.
 pub const DEVICE: &str = "muster0";
 
+/// The control socket of the mesh device, if userspace WireGuard provides it.
+pub const DEVICE_SOCKET: &str = "/run/wireguard/muster0.sock";
+
 /// Longest name of a network interface, in bytes (`IFNAMSIZ` without the closing zero).
 const INTERFACE_LEN_MAX: usize = 15;
 

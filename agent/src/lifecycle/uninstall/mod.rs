@@ -16,7 +16,7 @@ use crate::container::runtime::docker_leftovers::Leftovers;
 use crate::container::runtime::networks::EngineNetwork;
 use crate::network::bridges::interface_exists;
 use crate::network::command::run as command;
-use crate::network::names::DEVICE;
+use crate::network::names::{DEVICE, DEVICE_SOCKET};
 use crate::network::{floating, forget_chain, forget_raw_chain, raw_chain_exists, routes};
 
 /// The nftables tables that the agent may have created.
@@ -37,9 +37,6 @@ const COORDINATOR: &str = "/etc/systemd/system/muster-coordinator.service";
 
 /// Below the state directory: data of members, which only `--volumes` removes.
 const DATA: [&str; 3] = ["members", "quarantine", "copies"];
-
-/// Where wg(8) finds the sockets of userspace implementations.
-const SOCKETS: &str = "/run/wireguard";
 
 /// Options of `muster-agent uninstall`.
 #[derive(Debug, Clone, Args)]
@@ -186,7 +183,7 @@ async fn inventory(engine: &Leftovers, args: &UninstallArgs, state: &Path) -> an
     if interface_exists(DEVICE) {
         resources.push(Resource::Device);
     }
-    resources.extend(sockets(Path::new(SOCKETS)).into_iter().map(Resource::Path));
+    resources.extend(sockets(Path::new(DEVICE_SOCKET)).into_iter().map(Resource::Path));
     let launcher = args.files_dir.join(crate::container::launcher::NAME);
     if is_mounted(&launcher) {
         resources.push(Resource::Mount(launcher));
@@ -216,13 +213,10 @@ fn connected(
 }
 
 /// The socket left by userspace WireGuard, or its directory if that holds nothing else.
-fn sockets(dir: &Path) -> Vec<PathBuf> {
-    let socket = dir.join(format!("{DEVICE}.sock"));
-    if !socket.exists() {
-        return Vec::new();
-    }
+fn sockets(socket: &Path) -> Vec<PathBuf> {
+    let Some(dir) = socket.parent().filter(|_| socket.exists()) else { return Vec::new() };
     let alone = fs::read_dir(dir).is_ok_and(|entries| entries.count() == 1);
-    if alone { vec![dir.to_owned()] } else { vec![socket] }
+    if alone { vec![dir.to_owned()] } else { vec![socket.to_owned()] }
 }
 
 /// The paths to remove from the state directory. Member data is kept unless `volumes` is set.
@@ -354,11 +348,12 @@ mod tests {
     #[test]
     fn the_socket_of_another_tunnel_is_left_alone() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(sockets(dir.path()).is_empty());
-        fs::write(dir.path().join("muster0.sock"), "").unwrap();
-        assert_eq!(sockets(dir.path()), [dir.path().to_owned()]);
+        let socket = dir.path().join("muster0.sock");
+        assert!(sockets(&socket).is_empty());
+        fs::write(&socket, "").unwrap();
+        assert_eq!(sockets(&socket), [dir.path().to_owned()]);
         fs::write(dir.path().join("wg7.sock"), "").unwrap();
-        assert_eq!(sockets(dir.path()), [dir.path().join("muster0.sock")]);
+        assert_eq!(sockets(&socket), [socket]);
     }
 
     #[test]

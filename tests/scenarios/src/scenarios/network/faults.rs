@@ -41,6 +41,9 @@ const MESH_BACK: Duration = Duration::from_secs(40);
 const UNHARMED: Duration = Duration::from_secs(5);
 /// Kills userspace WireGuard, or deletes the device of the kernel's.
 const KILL_MESH: &str = "pkill -KILL -x gotatun || ip link del muster0";
+/// Deletes the control socket of userspace WireGuard, and waits until the device has peers again.
+const DELETE_SOCKET: &str = "rm -f /run/wireguard/muster0.sock; \
+    timeout 20 sh -c 'until wg show muster0 peers 2>/dev/null | grep -q .; do sleep 0.2; done'";
 
 /// Counts the test's pings as they arrive from the mesh. Their length distinguishes them from the agents' pings.
 const ARRIVING: &str = "table ip arriving {
@@ -149,6 +152,8 @@ fn killed(platform: &Platform, near: &Host, far: &Host) -> Result<Value> {
     let device = mesh_device(far)?;
     let mesh = open.bears(MESH_BACK, || exec(far, &["sh", "-c", KILL_MESH]).map(drop)).context("the mesh")?;
     ensure!(mesh_device(far)? != device, "{} never lost its mesh device: nothing was shown", far.name());
+    open.bears(MESH_BACK, || exec(far, &["sh", "-c", DELETE_SOCKET]).map(drop))
+        .context("the mesh's socket")?;
     let agent = open.bears(UNHARMED, || far.unit_kill("muster-agent")).context("the agent")?;
     let docker = open.bears(UNHARMED, || far.engine_kill()).context("Docker");
     // Start Docker again even after a failure.
