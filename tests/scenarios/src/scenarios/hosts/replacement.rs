@@ -274,18 +274,11 @@ fn scale(platform: &Platform) -> Result<Value> {
 /// Makes the highest slot the primary, so that scaling in needs a switchover.
 fn lead_from_the_top(platform: &Platform, name: &str, top: usize) -> Result<()> {
     let slot = format!("{name}/{top}");
-    wait("the highest slot leads", WHOLE, || {
-        if platform.leader(name)?.0.slot.to_string() == slot {
-            return Ok(());
-        }
-        // Switch over to the synchronous standby until that is the wanted member.
-        let roles = platform.service(name)?.members;
-        let standby =
-            roles.iter().find(|m| m.role.as_deref() == Some("sync_standby")).context("no standby")?;
-        platform.cli.run(&["--yes", "service", "switchover", name, "--to", &standby.slot.to_string()])?;
-        wait_whole(platform, name, None, WHOLE)?;
-        anyhow::bail!("{} leads", standby.slot)
-    })
+    platform.cli.run(&["--yes", "service", "switchover", name, "--to", &slot])?;
+    wait_whole(platform, name, None, WHOLE)?;
+    let leader = platform.leader(name)?.0.slot;
+    ensure!(leader.to_string() == slot, "{leader} is the primary, not {slot}");
+    Ok(())
 }
 
 /// Uses a second service, so that the shared one is unchanged.
