@@ -31,6 +31,9 @@ const STALLED: Millis = Millis(10_000);
 /// How much longer than for the services themselves an apply waits for their backup containers.
 const BACKUP_GRACE: Millis = Millis(60_000);
 
+/// Maintenance that the coordinator starts and retries by itself. Its outcome says nothing about an apply.
+const MAINTENANCE: [&str; 2] = ["leaders-apart", "defragment"];
+
 /// Whether a service consists of backup containers, whose failure fails no apply.
 #[must_use]
 pub fn is_backup(service: &ServiceView) -> bool {
@@ -388,6 +391,7 @@ async fn check_ended(
 /// Checks each service's latest operations. A later success supersedes a failure, but a rollback does not.
 fn check_latest(mut ended: Vec<OperationView>) -> Result<()> {
     ended.retain(|one| !matches!(one.kind.as_str(), "drill" | "rollback"));
+    ended.retain(|one| !MAINTENANCE.contains(&one.kind.as_str()));
     ended.sort_by_key(|one| one.id);
     for name in ended.iter().map(|one| &one.service).collect::<BTreeSet<_>>() {
         let newest_first = || ended.iter().rev().filter(|one| one.service == *name);
@@ -477,14 +481,21 @@ mod tests {
         assert!(require_success(&done).is_ok());
     }
 
+    fn ended(id: u64, kind: &str, state: OperationState) -> OperationView {
+        OperationView { id: OperationId(id), kind: kind.to_owned(), state, ..sample::operation() }
+    }
+
+    #[test]
+    fn maintenance_neither_fails_an_apply_nor_hides_its_failure() {
+        for kind in ["leaders-apart", "defragment"] {
+            let after = |own, other| check_latest(vec![ended(3, "declare", own), ended(4, kind, other)]);
+            assert!(after(OperationState::Done, OperationState::Failed).is_ok(), "{kind}");
+            assert!(after(OperationState::Failed, OperationState::Done).is_err(), "{kind}");
+        }
+    }
+
     #[test]
     fn a_later_success_supersedes_a_failure_but_a_rollback_does_not() {
-        let ended = |id, kind: &str, state| OperationView {
-            id: OperationId(id),
-            kind: kind.to_owned(),
-            state,
-            ..sample::operation()
-        };
         let undone =
             [ended(3, "update", OperationState::RolledBack), ended(4, "rollback", OperationState::Done)];
         assert_eq!(exit::of(&check_latest(undone.to_vec()).unwrap_err()), Exit::Paused);
