@@ -31,8 +31,8 @@ const STALLED: Millis = Millis(10_000);
 /// How much longer than for the services themselves an apply waits for their backup containers.
 const BACKUP_GRACE: Millis = Millis(60_000);
 
-/// Maintenance that the coordinator starts and retries by itself. Its outcome says nothing about an apply.
-const MAINTENANCE: [&str; 2] = ["leaders-apart", "defragment"];
+/// Operations whose outcome does not count for an apply. The coordinator starts the last two automatically, as maintenance.
+const IGNORED_KINDS: [&str; 4] = ["drill", "rollback", "leaders-apart", "defragment"];
 
 /// Whether a service consists of backup containers, whose failure fails no apply.
 #[must_use]
@@ -390,8 +390,7 @@ async fn check_ended(
 
 /// Checks each service's latest operations. A later success supersedes a failure, but a rollback does not.
 fn check_latest(mut ended: Vec<OperationView>) -> Result<()> {
-    ended.retain(|one| !matches!(one.kind.as_str(), "drill" | "rollback"));
-    ended.retain(|one| !MAINTENANCE.contains(&one.kind.as_str()));
+    ended.retain(|one| !IGNORED_KINDS.contains(&one.kind.as_str()));
     ended.sort_by_key(|one| one.id);
     for name in ended.iter().map(|one| &one.service).collect::<BTreeSet<_>>() {
         let newest_first = || ended.iter().rev().filter(|one| one.service == *name);
