@@ -128,6 +128,13 @@ class Cluster(Lab):
             return roles.get(self.standby.name) in (("sync_standby", "streaming"), ("quorum_standby", "streaming"))
         wait("the synchronous standby", is_synchronous, 240)
 
+    def switchover_script(self, candidate: Member, **changes: Any) -> list[str]:
+        """The arguments of `docker`, as `scripted` in switchover.rs gives them to the agent."""
+        plan = {"patroni": f"{self.host}:{self.leader.rest_port}", "candidate": f"{self.host}:{candidate.port}",
+                "request": json.dumps({"leader": self.leader.name, "candidate": candidate.name}),
+                "poolers": [], "proxies": [], "drain_seconds": 5, "pause_seconds": 30, "standbys": None}
+        return ["exec", self.leader.container, "python", "-c", (PACKAGE / "tasks/switchover.py").read_text(), json.dumps(plan | changes)]
+
     def relay(self, port: int) -> Relay:
         relay = Relay(self.host, (self.host, port))
         self.addCleanup(relay.close)

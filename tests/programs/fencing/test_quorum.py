@@ -1,5 +1,6 @@
 """Quorum commit with three members. The tests of `Safety` also run with Patroni's own, which loses a commit in each."""
 import json
+import re
 import subprocess
 import time
 from typing import Any
@@ -99,6 +100,30 @@ class Availability(Three):
         self.lose_primary()
         wait("the promotion", old.is_primary, 30)
         self.assertEqual(old.rows(), {"first", "second"})
+
+    def test_a_switchover_to_a_third_replica(self) -> None:
+        fourth = Member(self, "fourth")
+        wait("its replication", lambda: fourth.get("/patroni").get("replication_state") == "streaming", 120)
+        self.leader.sql(insert("first"))
+        docker(*self.switchover_script(fourth, standbys=3))
+        old, self.leader = self.leader, fourth
+        wait("one of two standbys", lambda: re.fullmatch(r"ANY 1 \(\w+,\w+\)", fourth.sql("SHOW synchronous_standby_names")), 60)
+        self.assertTrue(is_acknowledged(fourth.psql(insert("second")), 2))
+        self.assertEqual(fourth.rows(), {"first", "second"})
+        self.assertNotIn("QuorumError", old.logs() + fourth.logs())
+
+    def test_a_switchover_makes_no_commit_wait_for_a_slow_replica(self) -> None:
+        fourth = Member(self, "fourth")
+        wait("its replication", lambda: fourth.get("/patroni").get("replication_state") == "streaming", 120)
+        self.slow_down(self.standby)
+        self.leader.sql(insert("first"))
+        script = subprocess.Popen(["docker", *self.switchover_script(fourth, standbys=3)], stderr=subprocess.PIPE, text=True)
+        self.enterContext(script)
+        self.addCleanup(script.kill)
+        while script.poll() is None:
+            self.assertTrue(is_acknowledged(self.leader.psql("INSERT INTO ledger VALUES (gen_random_uuid())"), 5))
+        self.assertIn(f"commits would wait for {self.standby.name},", script.communicate()[1])
+        self.assertEqual((script.returncode, self.leader.is_primary()), (1, True))
 
     def test_a_standby_with_an_older_launcher_gets_no_partner(self) -> None:
         docker("kill", self.other.container)

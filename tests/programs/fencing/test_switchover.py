@@ -52,12 +52,9 @@ class Switchover(Cluster):
         return client
 
     def script(self, poolers: list[str], candidate: str | None = None, drain_seconds: float = 5) -> list[str]:
-        """The arguments of `docker`, as `scripted` in switchover.rs gives them to the agent."""
-        plan = {"patroni": f"{self.host}:{self.leader.rest_port}", "candidate": f"{self.host}:{self.standby.port}",
-                "request": json.dumps({"leader": self.leader.name, "candidate": candidate or self.standby.name}),
-                "poolers": poolers, "proxies": [f"{self.host}:{self.proxy_port}"], "drain_seconds": drain_seconds, "pause_seconds": 30,
-                "standbys": None}
-        return ["exec", self.leader.container, "python", "-c", (KINDS / "postgres/muster_postgres/tasks/switchover.py").read_text(), json.dumps(plan)]
+        request = json.dumps({"leader": self.leader.name, "candidate": candidate or self.standby.name})
+        return self.switchover_script(self.standby, request=request, poolers=poolers, proxies=[f"{self.host}:{self.proxy_port}"],
+                                      drain_seconds=drain_seconds)
 
     def switch_over(self, poolers: list[str], drain_seconds: float = 5) -> str:
         output = docker(*self.script(poolers, drain_seconds=drain_seconds))

@@ -21,7 +21,7 @@ import psycopg  # type: ignore[import-not-found]
 PLAN = json.loads(sys.argv[1])
 CHECKPOINT_SECONDS = 10
 SYNCHRONIZE_SECONDS = 15
-# The longest wait for a pooler's console, and for the other proxies once one of them leads to the primary.
+# The longest wait for a replica's flush, for a pooler's console, and for the other proxies once one of them leads to the primary.
 STRAGGLER_SECONDS = 2
 POLL_SECONDS = 0.02
 LOCAL = "host=/run/postgresql user=postgres dbname=postgres"
@@ -31,6 +31,7 @@ FILL_SECONDS, FILL_STEP, FILL_MARGIN = 5, 256 << 10, 1 << 20
 SEGMENT = """SELECT (setting::int8 - mod(pg_current_wal_insert_lsn() - '0/0', setting::int8))::int8,
   (SELECT coalesce(max(pg_current_wal_lsn() - write_lsn), 0)::int8 FROM pg_stat_replication WHERE state = 'streaming')
 FROM pg_settings WHERE name = 'wal_segment_size' AND current_setting('archive_mode') <> 'off' AND current_setting('wal_level') = 'replica'"""
+BEHIND = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' AND application_name = ANY(%s) AND flush_lsn < %s::pg_lsn"
 
 
 def secret(name: str) -> str:
@@ -106,19 +107,43 @@ def patroni(method: str, path: str, body: str = "") -> str:
         return str(response.read().decode())
 
 
+def roles() -> dict[str, str]:
+    return {member["name"]: member["role"] for member in json.loads(patroni("GET", "/cluster"))["members"]}
+
+
+def lagging_replicas() -> list[str]:
+    """The streaming members that do not flush the primary's current WAL in time."""
+    members = list(roles())
+    with psycopg.connect(LOCAL, autocommit=True) as db:
+        position, deadline = db.execute("SELECT pg_current_wal_flush_lsn()").fetchone()[0], time.monotonic() + STRAGGLER_SECONDS
+        while (behind := [name for (name,) in db.execute(BEHIND, (members, position))]) and time.monotonic() < deadline:
+            time.sleep(POLL_SECONDS)
+    return behind
+
+
+def next_standby_count() -> int:
+    """Patroni 4.1 fails in every cycle if it must go from one of two standbys to three of three. Two of two comes first."""
+    with psycopg.connect(LOCAL, autocommit=True) as db:
+        names = db.execute("SHOW synchronous_standby_names").fetchone()[0]
+    return 2 if names.startswith("ANY 1 ") and "," in names else int(PLAN["standbys"])
+
+
 @contextlib.contextmanager
 def synchronous_candidate() -> Iterator[None]:
     """Patroni promotes only a synchronous standby, and cannot be told which replica to pick. So it picks all of them.
 
-    If this process dies, converge.py resets the number at the next change of a role or of the settings.
+    If this process dies, converge/main.py resets the number at the next change of a role or of the settings.
     """
+    if behind := lagging_replicas():
+        sys.exit(f"commits would wait for {', '.join(behind)}, whose replication lags by over {STRAGGLER_SECONDS} s; "
+                 "try again later, or switch over to a sync_standby")
     candidate, deadline = json.loads(PLAN["request"])["candidate"], time.monotonic() + SYNCHRONIZE_SECONDS
     try:
         while time.monotonic() < deadline:
             # Each request also starts a cycle.
-            patroni("PATCH", "/config", json.dumps({"synchronous_node_count": PLAN["standbys"]}))
+            patroni("PATCH", "/config", json.dumps({"synchronous_node_count": next_standby_count()}))
             time.sleep(0.5)
-            if any((it["name"], it["role"]) == (candidate, "sync_standby") for it in json.loads(patroni("GET", "/cluster"))["members"]):
+            if roles().get(candidate) == "sync_standby":
                 break
         yield
     finally:
