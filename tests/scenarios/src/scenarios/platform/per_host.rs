@@ -99,8 +99,10 @@ fn run(platform: &Platform) -> Result<Value> {
         platform.cli.run(&["--yes", "host", "drain", added.name()])?;
         covers(platform, hosts.len() + 1)?;
         platform.cli.run(&["--yes", "host", "remove", added.name()])?;
-        let left = added.docker(&["ps", "--all", "--quiet"], SOON)?;
-        ensure!(left.trim().is_empty(), "containers are left on {}: {left}", added.name());
+        // The idle containers that protect images stay until `muster-agent uninstall`.
+        let left = added.docker(&["ps", "--all", "--format={{.Names}}"], SOON)?;
+        let has_members = left.lines().any(|name| !name.starts_with("muster-keep-"));
+        ensure!(!has_members, "members are left on {}: {left}", added.name());
         platform.testbed.remove(&added)?;
         covers(platform, hosts.len())
     })?;
