@@ -22,7 +22,7 @@ const SPARE: usize = 5;
 /// How long a pushed image waits for its first use before it can be removed early.
 const AWAITED: Millis = Millis::seconds(3_600);
 /// How long an image must be unused before it can be removed early: two of the leader's lists.
-const SETTLED: Millis = Millis::seconds(20);
+pub const SETTLED: Millis = Millis::seconds(20);
 
 /// The current and the previous image of a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -236,6 +236,13 @@ impl ImageIndex {
             bytes: image.bytes,
         };
         unused.iter().rev().map(|one| idle(one.image)).collect()
+    }
+
+    /// Whether an image became unused less than [`SETTLED`] ago, so that it can soon make room.
+    #[must_use]
+    pub fn is_settling(&self, images: &[EngineImage], now: Timestamp) -> bool {
+        let mut unused = images.iter().filter_map(|image| self.unused(image));
+        unused.any(|one| now.since(one.last) < SETTLED && !one.awaits_first_use(now))
     }
 
     /// Whether this is the repository of an app's deploys, and the platform needs none of them.

@@ -54,6 +54,16 @@ fn images_older_than_the_previous_revision_are_removed_after_the_grace_period() 
 }
 
 #[test]
+fn a_superseded_image_is_settling_until_it_can_make_room() {
+    let (index, images) = updated();
+    for (now, is_settling) in [(29, true), (30, false)] {
+        assert_eq!(index.is_settling(&images, at(now)), is_settling);
+        let removed = gone_under(Retention { pressure: true, ..GRACE }, &index, &images, now);
+        assert_eq!(removed.is_empty(), is_settling);
+    }
+}
+
+#[test]
 fn images_of_other_hosts_are_kept_for_failover() {
     let (mut index, images) = updated();
     index.see(&plan(&["app:3"]), &["app:1".to_owned(), "other:1".to_owned()], at(60));

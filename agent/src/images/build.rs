@@ -15,7 +15,7 @@ use super::fetch::{FetchError, ImageClient};
 use super::free_space::{WATCH_PERIOD, until_used_up};
 use crate::container::runtime::docker::DockerEngine;
 use crate::container::runtime::docker_content::BuildOrder;
-use crate::container::runtime::images::ImageEngine as _;
+use crate::container::runtime::images::{ImageEngine as _, ImageStore};
 
 /// Between two progress reports.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -49,6 +49,13 @@ pub(super) async fn run(
         built = Box::pin(work) => built.map_err(FetchError::Failed),
         never = report => never,
     }
+}
+
+/// The space that a build needs in Docker's store.
+pub(super) fn disk_bytes(store: &ImageStore, options: &ImageBuild) -> u64 {
+    let needs = BuildNeeds::parse(&options.needs).ok().flatten().unwrap_or_default();
+    // The containerd store also keeps each layer compressed.
+    (u64::from(needs.disk_mib) << 20) * if store.keeps_layers { 3 } else { 2 } / 2
 }
 
 /// The memory that the kernel can provide without swapping.
@@ -85,10 +92,8 @@ impl Build<'_> {
             )
         })?;
         let store = self.docker.store().await.map_err(|error| error.to_string())?;
-        let has_room =
-            |mib: u64| if store.directory.exists() { room(&store.directory, mib << 20) } else { Ok(()) };
-        // The containerd store also keeps each layer compressed.
-        has_room(u64::from(needs.disk_mib) * if store.keeps_layers { 3 } else { 2 } / 2)?;
+        let has_room = |bytes| if store.directory.exists() { room(&store.directory, bytes) } else { Ok(()) };
+        has_room(disk_bytes(&store, options))?;
         let mut arguments = options.arguments.clone();
         for (argument, sources) in &needs.bases {
             let base = tokio::select! {

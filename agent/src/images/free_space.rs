@@ -17,15 +17,29 @@ const fn stored_size(store: &ImageStore, archive: u64) -> u64 {
     if store.keeps_layers { archive.saturating_mul(3) } else { archive }
 }
 
+/// The most space that Docker uses while it loads an archive. The classic store extracts it to a temporary directory first.
+pub const fn peak_size(store: &ImageStore, archive: u64) -> u64 {
+    if store.keeps_layers { stored_size(store, archive) } else { archive.saturating_mul(2) }
+}
+
+fn is_same_disk(one: &Path, other: &Path) -> bool {
+    let device = |path: &Path| std::fs::metadata(path).map(|meta| meta.dev()).ok();
+    device(one).is_some_and(|own| device(other) == Some(own))
+}
+
+/// Whether the disk of Docker's store lacks space for `stored` more bytes there and `spooled` more in `spool`.
+pub fn is_store_short(spool: &Path, store: &ImageStore, spooled: u64, stored: u64) -> bool {
+    let spooled = if is_same_disk(spool, &store.directory) { spooled } else { 0 };
+    store.directory.exists() && on_disk(&store.directory, stored.saturating_add(spooled)).is_err()
+}
+
 /// Checks that `spool` has space for the rest of an archive, and Docker's store for its content.
 ///
 /// # Errors
 /// Space is insufficient or cannot be determined.
 pub fn room(spool: &Path, store: &ImageStore, left: u64, size: u64) -> Result<(), String> {
     let (engine, size) = (store.directory.as_path(), stored_size(store, size));
-    let device = |path: &Path| std::fs::metadata(path).map(|meta| meta.dev());
-    let shared = device(spool).ok().is_some_and(|own| device(engine).is_ok_and(|other| own == other));
-    if shared {
+    if is_same_disk(spool, engine) {
         return on_disk(spool, left.saturating_add(size));
     }
     on_disk(spool, left)?;
@@ -60,5 +74,13 @@ mod tests {
         let why = room(dir.path(), &store, 0, u64::MAX / 4).unwrap_err();
         assert!(why.contains("MiB free") && why.contains("free some space"), "{why}");
         assert_eq!(room(dir.path(), &store, 0, 1), on_disk(dir.path(), 1));
+    }
+
+    #[test]
+    fn a_spool_on_another_disk_is_no_reason_to_remove_images() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = ImageStore { directory: dir.path().to_owned(), keeps_layers: false };
+        assert!(is_store_short(dir.path(), &store, u64::MAX, 0));
+        assert_eq!(is_store_short(Path::new("/proc"), &store, u64::MAX, 0), on_disk(dir.path(), 0).is_err());
     }
 }

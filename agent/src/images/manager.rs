@@ -17,12 +17,13 @@ use muster_runtime::spool::Spool;
 use muster_runtime::tasks::TaskGroup;
 
 use super::fetch::{FetchError, ImageClient};
-use super::free_space::{room, until_used_up};
+use super::free_space::{is_store_short, peak_size, room, until_used_up};
+use super::repack::unpacked_size;
 use super::{layers, receive};
 use crate::container::image_contents::Contents;
-use crate::container::image_index::{Idle, ImageIndex, Retention};
+use crate::container::image_index::{Idle, ImageIndex, Retention, SETTLED};
 use crate::container::runtime::EngineError;
-use crate::container::runtime::images::{EngineImage, ImageEngine};
+use crate::container::runtime::images::{EngineImage, ImageEngine, ImageStore};
 use crate::decide::diff::may_stop;
 use crate::shared::{Shared, pause};
 use crate::state::identity_dir::Link;
@@ -153,7 +154,9 @@ impl ImageManager {
         }
         let left = offer.size.saturating_sub(spool.have(&offer.sha256));
         let store = self.engine.store().await.map_err(failed)?;
-        self.make_room(index, || room(&self.state, &store, left, offer.size)).await?;
+        let build = offer.build.as_ref().map(|build| super::build::disk_bytes(&store, build));
+        self.make_room(index, &store, left, build.unwrap_or_else(|| peak_size(&store, offer.size))).await?;
+        room(&self.state, &store, left, offer.size).map_err(FetchError::Failed)?;
         if !offer.ready {
             return Ok(PushState::Wanted);
         }
@@ -162,6 +165,9 @@ impl ImageManager {
         let taken = match &offer.build {
             Some(build) => super::build::run(&self.contents.docker, &archive, (offer, build), line).await,
             None if offer.layered => {
+                // The load reports a malformed archive.
+                let size = tokio::task::block_in_place(|| unpacked_size(&archive)).unwrap_or_default();
+                self.make_room(index, &store, size, peak_size(&store, size)).await?;
                 let loaded = layers::load(&self.contents, &store, offer, &archive).await;
                 loaded.map(|local_tags| index.copied(&local_tags, self.shared.clock.now()))
             }
@@ -281,16 +287,26 @@ impl ImageManager {
         Ok(removed)
     }
 
-    /// Removes unused images until `fits` succeeds.
+    /// Removes unused images until so many more bytes fit in the spool and in Docker's store, or none is left to remove.
     async fn make_room(
         &self,
         index: &mut ImageIndex,
-        fits: impl Fn() -> Result<(), String> + Sync,
+        store: &ImageStore,
+        spooled: u64,
+        stored: u64,
     ) -> Result<(), FetchError> {
-        if fits().is_err() {
-            self.collect(index, &self.all().await?, || fits().is_err()).await.map_err(failed)?;
+        let is_short = || is_store_short(&self.state, store, spooled, stored);
+        let deadline = Instant::now() + Duration::from_millis(SETTLED.0);
+        while is_short() {
+            let (images, now) = (self.all().await?, self.shared.clock.now());
+            self.collect(index, &images, is_short).await.map_err(failed)?;
+            // Right after a deploy, the image that it has superseded cannot be removed yet.
+            if !is_short() || !index.is_settling(&images, now) || Instant::now() >= deadline {
+                break;
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        fits().map_err(FetchError::Failed)
+        Ok(())
     }
 
     /// Removes the images that are due. It decides again after each, because the plan and the disk change meanwhile.

@@ -7,7 +7,6 @@ use muster_model::time::Timestamp;
 use super::*;
 use crate::container::runtime::Call;
 use crate::container::runtime::docker::DockerEngine;
-use crate::container::runtime::images::ImageStore;
 use crate::container::secrets::SecretMap;
 use crate::fixtures;
 

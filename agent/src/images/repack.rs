@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{Read, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -59,6 +60,20 @@ pub(super) fn document(archive: &Path, path: &str) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     entry.read_to_end(&mut bytes)?;
     Ok(bytes)
+}
+
+/// Estimates the decompressed size of an archive's layers from their gzip trailers, which have it modulo 4 GiB.
+pub(super) fn unpacked_size(archive: &Path) -> Result<u64> {
+    let (file, mut total) = (File::open(archive)?, 0_u64);
+    for entry in tar::Archive::new(&file).entries_with_seek()?.raw(true) {
+        let (entry, mut trailer) = (entry?, [0; 4]);
+        if *entry.path_bytes() != *CONFIG_FILE.as_bytes() {
+            let end = entry.raw_file_position().saturating_add(entry.size());
+            file.read_exact_at(&mut trailer, end.saturating_sub(4))?;
+            total = total.saturating_add(entry.size().max(u32::from_le_bytes(trailer).into()));
+        }
+    }
+    Ok(total.min(IMAGE_MAX))
 }
 
 impl Configuration {
@@ -196,6 +211,19 @@ mod tests {
         let archive = repacked(&files, 1, &Ok(())).unwrap();
         assert!(archive.contains("top\0") && !archive.contains("forged") && !archive.contains("RepoTags"));
         assert!(repacked(&files, 0, &Ok(())).unwrap_err().to_string().contains("has another digest"));
+    }
+
+    #[test]
+    fn the_unpacked_size_is_known_before_decompression() {
+        let input = NamedTempFile::new().unwrap();
+        let mut writer = Output::new(input.as_file(), &|_| Ok(()));
+        writer.add(CONFIG_FILE, &b"{ }  "[..]).unwrap();
+        for (index, size) in [70_000, 5_000].into_iter().enumerate() {
+            let layer =
+                flate2::read::GzEncoder::new(std::io::repeat(0).take(size), flate2::Compression::fast());
+            writer.add(&layer_file(index), layer).unwrap();
+        }
+        assert_eq!(unpacked_size(input.path()).unwrap(), 75_000);
     }
 
     #[test]

@@ -175,7 +175,9 @@ fn small_disk(platform: &Platform) -> Result<Value> {
     let service = "  site: { kind: app, build: ., stop: { timeout: 1s }, update: { soak: 1s } }\n".to_owned();
     project.write("platform.yaml", &specs::platform(&platform.settings, &[service]))?;
     for version in 1..=9 {
-        let filler = "USER 0\nRUN dd if=/dev/urandom of=/filler bs=1M count=75";
+        // The size of a compressed archive says little about the space that its image needs.
+        let source = if version % 2 == 0 { format!("yes {version}") } else { "cat /dev/urandom".to_owned() };
+        let filler = format!("USER 0\nRUN {source} | head -c {} >/filler", 75 << 20);
         project.edit(&format!("v-{version}"), &format!("{SERVE}\n{filler}"))?;
         let command = if version == 1 { "apply platform.yaml" } else { "deploy" };
         step(&format!("version {version}"), || project.expect(admin, command, 0, "Building site"))?;
