@@ -53,8 +53,8 @@ fn run(platform: &Platform) -> Result<Value> {
     let all: [(&str, &dyn Fn() -> Result<Value>); 8] = [
         ("image-load", &|| during_deploy(project, "loading", |host| Ok(layers(host)?.to_string()))),
         ("deploy", &|| {
-            let latest_member = ["ps", "--latest", "--quiet", "--filter", "label=muster.member"];
-            during_deploy(project, "rolling", |host| host.docker(&latest_member, SOON))
+            const LATEST_MEMBER: &[&str] = &["ps", "--latest", "--quiet", "--filter", "label=muster.member"];
+            during_deploy(project, "rolling", |host| host.docker(LATEST_MEMBER, SOON))
         }),
         ("after-deploy", &|| after_deploy(project)),
         ("standby-pass", &|| during_standby_pass(platform)),
