@@ -1,5 +1,6 @@
 //! Checks that the host has enough free space for an archive and the image in it, and cancels work that fills the disk.
 
+use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
@@ -60,6 +61,20 @@ pub async fn until_used_up(store: &Path) -> String {
         tokio::time::sleep(WATCH_PERIOD).await;
     }
     format!("stopped, because the disk of {} is full; free some space", store.display())
+}
+
+/// Calls `relieve` whenever the disk is under pressure and has lost another percent of its space.
+pub async fn on_rising_pressure(store: &Path, relieve: impl Fn()) -> Infallible {
+    let (disk, mut free_before) = (Disk::new(store), u8::MAX);
+    loop {
+        if let Ok(fill) = disk.fill() {
+            if fill.is_under_pressure() && fill.free_percent() < free_before {
+                relieve();
+            }
+            free_before = fill.free_percent();
+        }
+        tokio::time::sleep(WATCH_PERIOD).await;
+    }
 }
 
 #[cfg(test)]

@@ -67,7 +67,7 @@ pub async fn run(manager: ImageManager, group: TaskGroup) -> Result<(), Infallib
                 // A small archive follows its first offer at once, and should not wait for a check of all images.
                 due = due.min(Instant::now() + Duration::from_secs(u64::from(!offer.ready)));
             }
-            if Instant::now() >= due || manager.shared.images.removed.swap(false, Ordering::Relaxed) {
+            if Instant::now() >= due || manager.shared.images.check_due.swap(false, Ordering::Relaxed) {
                 due = Instant::now() + period;
                 match manager.refresh(&mut index).await {
                     Ok(removed) if !removed.is_empty() => {

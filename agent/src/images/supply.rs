@@ -17,7 +17,7 @@ use muster_runtime::backoff::Backoff;
 use muster_runtime::tasks::TaskGroup;
 use tokio::time::Instant;
 
-use super::free_space::until_used_up;
+use super::free_space::{on_rising_pressure, until_used_up};
 use crate::container::image_contents::Contents;
 use crate::container::runtime::images::ImageEngine as _;
 use crate::shared::{Shared, pause};
@@ -142,6 +142,8 @@ async fn pull(shared: &Shared, contents: &Contents, image: &PlannedImage, tag: &
             why = until_used_up(&store.directory) => Err(why),
             result = pull_from(shared, contents, source, digest, tag) => result.map_err(|it| it.to_string()),
             () = superseded(shared, tag) => break,
+            // A pull can fill the disk between two periodic checks, and its size is not known in advance.
+            never = on_rising_pressure(&store.directory, || shared.images.request_check()) => match never {},
         };
         if result.is_ok() {
             tracing::info!(image = image.image, repository = source.repository, "image pulled");

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -272,8 +271,7 @@ fn gates(shared: &Shared, plan: &HostPlan, seen: &[ContainerStatus], images: BTr
         )
     };
     if !shared.state().gates.images.is_subset(&images) {
-        shared.images.removed.store(true, Ordering::Relaxed);
-        shared.images.manager_wake.notify_one();
+        shared.images.request_check();
     }
     let mut tags = plan.images().filter_map(|image| image.local_tag());
     if tags.any(|tag| !images.contains(&tag)) {

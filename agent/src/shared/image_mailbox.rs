@@ -1,7 +1,7 @@
 //! Messages between the session and the image manager.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -43,8 +43,8 @@ pub struct ImageMailbox {
     inner: Mutex<Inner>,
     /// Wakes the image manager.
     pub manager_wake: Notify,
-    /// An image has been removed since the last check.
-    pub removed: AtomicBool,
+    /// The images must be checked before the next period.
+    pub check_due: AtomicBool,
     /// Notified when a pinned image may be missing, or may have arrived.
     pub supply_wake: Notify,
     /// Notified when the images to protect have changed.
@@ -56,6 +56,12 @@ pub struct ImageMailbox {
 impl ImageMailbox {
     fn inner(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes the manager check the images now.
+    pub fn request_check(&self) {
+        self.check_due.store(true, Ordering::Relaxed);
+        self.manager_wake.notify_one();
     }
 
     /// Queues an offer from the leader, unless it is invalid or the queue is full.

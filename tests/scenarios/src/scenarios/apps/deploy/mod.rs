@@ -9,9 +9,10 @@ mod rollouts;
 
 use anyhow::{Result, ensure};
 use muster_model::view::HistoryView;
+use muster_testbed::Host;
 use serde_json::{Value, json};
 
-use self::project::{Project, SERVE, SOON};
+use self::project::{Project, QUICK, SERVE, SOON};
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
 use crate::specs;
@@ -28,7 +29,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "deploy-small-disk",
-        what: "deploys that together exceed Docker's disk all succeed, and the previous version remains available for a rollback",
+        what: "deploys and a pull that together exceed Docker's disk all succeed, and the previous version remains for a rollback",
         hosts: 1,
         effect: Effect::Spends,
         act: small_disk,
@@ -172,8 +173,7 @@ fn small_disk(platform: &Platform) -> Result<Value> {
     host.engine_kill()?;
     exec(&host, &["sh", "-c", MOUNT, "/var/lib/muster/docker.img"])?;
     host.engine_start()?;
-    let service = "  site: { kind: app, build: ., stop: { timeout: 1s }, update: { soak: 1s } }\n".to_owned();
-    project.write("platform.yaml", &specs::platform(&platform.settings, &[service]))?;
+    project.declare(&format!("site: {{ {QUICK} }}"))?;
     for version in 1..=9 {
         // The size of a compressed archive says little about the space that its image needs.
         let source = if version % 2 == 0 { format!("yes {version}") } else { "cat /dev/urandom".to_owned() };
@@ -185,5 +185,24 @@ fn small_disk(platform: &Platform) -> Result<Value> {
     }
     project.expect(admin, "service rollback site", 0, "From revision 9 to 8")?;
     project.runs("site", "v-8")?;
+    step("a pull that fits only without version 7", || pull_into_small_disk(&project, &host))?;
+    project.runs("site", "v-8")?;
     Ok(json!({}))
+}
+
+/// Docker keeps a downloaded layer until it has unpacked it, so the pull needs twice the size of the image.
+fn pull_into_small_disk(project: &Project<'_>, host: &Host) -> Result<()> {
+    let free = exec(host, &["df", "--output=avail", "--block-size=1M", "/var/lib/docker"])?;
+    let mib = free.split_whitespace().last().unwrap_or_default().parse::<u64>()? / 2;
+    project
+        .edit("pulled", &format!("{SERVE}\nUSER 0\nRUN dd if=/dev/urandom of=/filler bs=1M count={mib}"))?;
+    let docker = |words: &[&str]| project.builder.docker_command(words);
+    let built = docker(&["build", "--quiet"]).arg(project.directory.path()).output()?;
+    ensure!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+    let registry = project.platform.testbed.registry(5001, None)?;
+    let image = registry.push(docker, String::from_utf8(built.stdout)?.trim(), "team/pulled:1")?;
+    project.declare(&format!("site: {{ {QUICK} }}\npulled: {{ kind: app, image: \"{image}\" }}"))?;
+    project.admin("apply --detach platform.yaml", 0, "")?;
+    wait("the pulled app", SOON * 2, || project.runs("pulled", "pulled"))?;
+    registry.stop()
 }
