@@ -183,7 +183,13 @@ impl Guard {
         let subjects = locator.subjects(members);
         self.measure(shared.clock.now(), &subjects);
         let now = shared.clock.now();
-        for (cause, why) in self.causes(shared, now, members, &subjects) {
+        let causes = self.causes(shared, now, members, &subjects);
+        if !causes.is_empty() {
+            // The leader stores the first report that has a stop, and then keeps its sizes for up to a minute.
+            self.next_report = now;
+            self.publish(shared, locator, &subjects);
+        }
+        for (cause, why) in causes {
             if let Some((member, subject)) =
                 members.iter().zip(&subjects).find(|it| it.0.member == cause.member)
             {
