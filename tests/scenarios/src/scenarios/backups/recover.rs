@@ -148,10 +148,7 @@ pub fn with_empty_hosts(platform: &Platform, hosts: usize) -> Result<Platform> {
     // A host has no route to the package mirrors, so it cannot build images.
     let testbed = seeded_testbed(platform)?;
     testbed.up(hosts)?;
-    // The CLI installs the binaries that are beside its own file, not beside a link to it.
     let muster = collect_binaries(&testbed)?.join("muster");
-    fs::remove_file(&muster)?;
-    fs::copy(testbed.config().bin_dir.join("muster"), &muster)?;
     let context = testbed.config().dir.join("operator.context.json");
     ensure!(!context.exists(), "the lost platform's context is still there");
     Ok(Platform { settings: platform.settings.clone(), cli: Cli::new(&muster, &context), testbed })

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -78,16 +77,16 @@ pub(crate) fn seeded_testbed(platform: &Platform) -> Result<Testbed> {
     Ok(testbed)
 }
 
-/// Links to the binaries that were built, and to `gotatun` for kernels without WireGuard, in one directory.
+/// Copies the binaries that were built, and `gotatun` for kernels without WireGuard, to a directory that the hosts can read.
 pub(crate) fn collect_binaries(testbed: &Testbed) -> Result<PathBuf> {
     let config = testbed.config();
     let directory = fresh(&config.dir.join("operator/binaries"))?;
     for name in BINARIES {
-        symlink(config.bin_dir.join(name), directory.join(name))?;
+        fs::copy(config.bin_dir.join(name), directory.join(name))?;
     }
     let gotatun = config.cache_dir.join("bin/gotatun");
     if gotatun.exists() {
-        symlink(gotatun, directory.join("gotatun"))?;
+        fs::copy(gotatun, directory.join("gotatun"))?;
     }
     Ok(directory)
 }

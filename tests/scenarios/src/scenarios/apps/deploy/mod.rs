@@ -193,7 +193,7 @@ fn small_disk(platform: &Platform) -> Result<Value> {
 /// Docker keeps a downloaded layer until it has unpacked it, so the pull needs twice the size of the image.
 fn pull_into_small_disk(project: &Project<'_>, host: &Host) -> Result<()> {
     let free = exec(host, &["df", "--output=avail", "--block-size=1M", "/var/lib/docker"])?;
-    let mib = free.split_whitespace().last().unwrap_or_default().parse::<u64>()? / 2;
+    let mib = free.split_whitespace().last().unwrap_or_default().parse::<u64>()? / 2 + 15;
     project
         .edit("pulled", &format!("{SERVE}\nUSER 0\nRUN dd if=/dev/urandom of=/filler bs=1M count={mib}"))?;
     let docker = |words: &[&str]| project.builder.docker_command(words);
