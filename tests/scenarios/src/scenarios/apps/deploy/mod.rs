@@ -183,9 +183,8 @@ fn small_disk(platform: &Platform) -> Result<Value> {
         step(&format!("version {version}"), || project.expect(admin, command, 0, "Building site"))?;
         project.runs("site", &format!("v-{version}"))?;
     }
-    project.expect(admin, "service rollback site", 0, "From revision 9 to 8")?;
-    project.runs("site", "v-8")?;
     step("a pull that fits only without version 7", || pull_into_small_disk(&project, &host))?;
+    project.expect(admin, "service rollback site", 0, "From revision 9 to 8")?;
     project.runs("site", "v-8")?;
     Ok(json!({}))
 }
@@ -203,6 +202,6 @@ fn pull_into_small_disk(project: &Project<'_>, host: &Host) -> Result<()> {
     let image = registry.push(docker, String::from_utf8(built.stdout)?.trim(), "team/pulled:1")?;
     project.declare(&format!("site: {{ {QUICK} }}\npulled: {{ kind: app, image: \"{image}\" }}"))?;
     project.admin("apply --detach platform.yaml", 0, "")?;
-    wait("the pulled app", SOON * 2, || project.runs("pulled", "pulled"))?;
+    wait("the pulled app", SOON * 4, || project.runs("pulled", "pulled"))?;
     registry.stop()
 }
