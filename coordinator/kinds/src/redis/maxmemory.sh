@@ -2,9 +2,7 @@
 # LIMIT is 0 if the container was created with enough.
 set -e
 client=$1 wanted=$2 needed=$3
-REDISCLI_AUTH=$(cat /muster/secrets/admin)
-export REDISCLI_AUTH
-cli() { "$client" --user muster-admin --no-auth-warning "$@"; }
+cli() { "$client" --user muster-admin --askpass "$@" </muster/secrets/admin; }
 
 if [ "$needed" -gt 0 ]; then
   limit=$(cat /sys/fs/cgroup/memory.max 2>/dev/null || cat /sys/fs/cgroup/memory/memory.limit_in_bytes)

@@ -1,10 +1,8 @@
 # The probes that restrict a server and lift the restriction: restrict.sh restrict|lift. See kind/restriction.rs for the exit codes.
 marker=/dev/shm/restricted failed=@FAILED@
 [ "$1" = restrict ] || [ -e $marker ] || exit 1
-REDISCLI_AUTH=$(cat /muster/secrets/admin)
-export REDISCLI_AUTH
 client=$(command -v valkey-cli || command -v redis-cli)
-cli() { "$client" --user muster-admin --no-auth-warning "$@"; }
+cli() { "$client" --user muster-admin --askpass "$@" </muster/secrets/admin; }
 # A server that is loading checks its replayed transactions against the ACL.
 [ "$(cli ping)" = PONG ] || exit 1
 
@@ -32,7 +30,8 @@ case $rules in -*) ;; *) exit $failed ;; esac
 rules="$rules -eval -evalsha -fcall"
 users=$(cli acl list | sed -n '/^user muster-/d; s/^user \([^ ]*\) on .*/\1/p')
 for user in $users; do
-  [ "$(echo "acl setuser $user $rules" | cli)" = OK ] || exit $failed
+  # shellcheck disable=SC2086
+  [ "$(cli acl setuser "$user" $rules)" = OK ] || exit $failed
 done
 
 # Only a rewrite of the append-only file frees the space of deleted keys. It first takes about as much as the data has in memory.

@@ -1,9 +1,7 @@
 # Ends the long scripts of a replica, which cannot replicate or be promoted while one runs: scripts.sh CLIENT.
 # It watches for 15 s, and prints `ended` for a minute after it has ended one. A busy server does not tell its role.
 client=$1 role=/tmp/muster-role ended=/tmp/muster-ended-script
-REDISCLI_AUTH=$(cat /muster/secrets/admin)
-export REDISCLI_AUTH
-cli() { "$client" --user muster-admin --no-auth-warning "$@" 2>/dev/null; }
+cli() { "$client" --user muster-admin --askpass "$@" </muster/secrets/admin 2>/dev/null; }
 
 watch() {
   last=$(cat "$role" 2>/dev/null) status=1
