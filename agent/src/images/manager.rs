@@ -36,6 +36,8 @@ const REPORTED_FOR: Duration = Duration::from_secs(600);
 /// A push fails once Docker has been unresponsive for this long. After two minutes without a status, the coordinator would
 /// assume an outdated agent instead.
 const ENGINE_SILENT: Millis = Millis::seconds(60);
+/// How long an offer waits for superseded images to become removable.
+const ROOM_WAIT: Duration = Duration::from_millis(2 * SETTLED.0);
 
 pub struct ImageManager {
     pub shared: Arc<Shared>,
@@ -146,7 +148,7 @@ impl ImageManager {
         index: &mut ImageIndex,
         line: &mut ImageClient,
     ) -> Result<PushState, FetchError> {
-        let spool = self.spool();
+        let (spool, offered_at) = (self.spool(), Instant::now());
         if offer.build.is_none() && self.has(offer).await? {
             self.note_received(offer, index);
             spool.remove(&offer.sha256);
@@ -155,7 +157,8 @@ impl ImageManager {
         let left = offer.size.saturating_sub(spool.have(&offer.sha256));
         let store = self.engine.store().await.map_err(failed)?;
         let build = offer.build.as_ref().map(|build| super::build::disk_bytes(&store, build));
-        self.make_room(index, &store, left, build.unwrap_or_else(|| peak_size(&store, offer.size))).await?;
+        let stored = build.unwrap_or_else(|| peak_size(&store, offer.size));
+        self.make_room(index, &store, (left, stored), offered_at).await?;
         room(&self.state, &store, left, offer.size).map_err(FetchError::Failed)?;
         if !offer.ready {
             return Ok(PushState::Wanted);
@@ -167,7 +170,7 @@ impl ImageManager {
             None if offer.layered => {
                 // The load reports a malformed archive.
                 let size = tokio::task::block_in_place(|| unpacked_size(&archive)).unwrap_or_default();
-                self.make_room(index, &store, size, peak_size(&store, size)).await?;
+                self.make_room(index, &store, (size, peak_size(&store, size)), offered_at).await?;
                 let loaded = layers::load(&self.contents, &store, offer, &archive).await;
                 loaded.map(|local_tags| index.copied(&local_tags, self.shared.clock.now()))
             }
@@ -292,16 +295,17 @@ impl ImageManager {
         &self,
         index: &mut ImageIndex,
         store: &ImageStore,
-        spooled: u64,
-        stored: u64,
+        (spooled, stored): (u64, u64),
+        offered_at: Instant,
     ) -> Result<(), FetchError> {
         let is_short = || is_store_short(&self.state, store, spooled, stored);
-        let deadline = Instant::now() + Duration::from_millis(SETTLED.0);
-        while is_short() {
+        while self.grace.0 > 0 && is_short() {
             let (images, now) = (self.all().await?, self.shared.clock.now());
+            let is_list_old = self.shared.images.listed_at().is_some_and(|at| at < offered_at);
             self.collect(index, &images, is_short).await.map_err(failed)?;
-            // Right after a deploy, the image that it has superseded cannot be removed yet.
-            if !is_short() || !index.is_settling(&images, now) || Instant::now() >= deadline {
+            // Right after a deploy, the image that it has superseded is still on the leader's list, and then has to settle.
+            let may_free_more = is_list_old || index.is_settling(&images, now);
+            if !is_short() || !may_free_more || offered_at.elapsed() >= ROOM_WAIT {
                 break;
             }
             tokio::time::sleep(Duration::from_secs(1)).await;

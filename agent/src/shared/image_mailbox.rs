@@ -58,6 +58,11 @@ impl ImageMailbox {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// When the leader last listed the images that the platform needs.
+    pub fn listed_at(&self) -> Option<Instant> {
+        self.inner().listed
+    }
+
     /// Makes the manager check the images now.
     pub fn request_check(&self) {
         self.check_due.store(true, Ordering::Relaxed);
