@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 use self::project::{Project, QUICK, SERVE, SOON};
 use crate::clock::{step, wait};
 use crate::platform::{Platform, exec};
+use crate::scenarios::hosts::disk_causes::free_mib;
+use crate::scenarios::install::provision::succeeded;
 use crate::specs;
 use crate::suite::{Effect, Scenario, Tier};
 
@@ -191,15 +193,13 @@ fn small_disk(platform: &Platform) -> Result<Value> {
 
 /// Docker keeps a downloaded layer until it has unpacked it, so the pull needs twice the size of the image.
 fn pull_into_small_disk(project: &Project<'_>, host: &Host) -> Result<()> {
-    let free = exec(host, &["df", "--output=avail", "--block-size=1M", "/var/lib/docker"])?;
-    let mib = free.split_whitespace().last().unwrap_or_default().parse::<u64>()? / 2 + 15;
+    let mib = free_mib(host, "/var/lib/docker")? / 2 + 15;
     project
         .edit("pulled", &format!("{SERVE}\nUSER 0\nRUN dd if=/dev/urandom of=/filler bs=1M count={mib}"))?;
     let docker = |words: &[&str]| project.builder.docker_command(words);
-    let built = docker(&["build", "--quiet"]).arg(project.directory.path()).output()?;
-    ensure!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+    let id = succeeded(docker(&["build", "--quiet"]).arg(project.directory.path()))?;
     let registry = project.platform.testbed.registry(5001, None)?;
-    let image = registry.push(docker, String::from_utf8(built.stdout)?.trim(), "team/pulled:1")?;
+    let image = registry.push(docker, id.trim(), "team/pulled:1")?;
     project.declare(&format!("site: {{ {QUICK} }}\npulled: {{ kind: app, image: \"{image}\" }}"))?;
     project.admin("apply --detach platform.yaml", 0, "")?;
     wait("the pulled app", SOON * 4, || project.runs("pulled", "pulled"))?;
